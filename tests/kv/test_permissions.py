@@ -7,6 +7,8 @@ import pytest
 from quorate.kv.acl.permissions import Permissions
 from quorate.kv.acl.selectors import RuleError, Selector
 from quorate.kv.catalogue import COMMANDS
+from quorate.kv.data.feed_definition import Feed
+from quorate.kv.data.feeds import FeedTable
 from quorate.kv.errors import RefusedError
 from quorate.node.service import TABLE
 
@@ -19,12 +21,14 @@ SPECIAL = [
 RULES = rb"""
     +@all -@dangerous -@write +@read -@scripting -set +get -object|freq -script|load -xgroup
     -select +select|0 +select| +sort|a:1 &a:* &* ~* %R~* %RW~* ~a:* %R~a:* %W~a:* ~b* %R~b* ~a:1
-    ~a?* ~[ab]* ~a\* ~a\** ~a*1* ~*:1
+    ~a?* ~[ab]* ~a\* ~a\** ~a*1* ~*:1 ~q* ~quorate:feed:*
 """.split()
 WORDS = [
     *rb"a:1 a:2 a:* a a* a? a\ b b:1 [ab] -1 0 1 2 GET BY STORE STREAMS FREQ LOAD CREATE".split(),
     b"",
+    b"quorate:feed:1",
 ]
+FEEDS = FeedTable([Feed(b"quorate:feed:1", b"a:", 1)])
 
 
 def selector_of(rules):
@@ -63,7 +67,12 @@ def test_both_paths_give_the_same_decisions_and_errors(seed):
         for command in rng.choices(commands, k=40):
             count = max(0, abs(command.syntax.arity) + rng.randint(-2, 3))
             words = rng.choices(rng.sample(WORDS, 4), k=count)
-            call = command, [command.name.upper().encode(), *words], rng.choice([None, 4, 10])
+            call = (
+                command,
+                [command.name.upper().encode(), *words],
+                FEEDS,
+                rng.choice([None, 4, 10, 11]),
+            )
             expected = outcome(twin.check_fully, *call)
             assert outcome(permissions.check, *call) == expected, (selectors, call[1:])
             fast += expected is None and permissions.is_plainly_allowed(*call[:2])
@@ -119,4 +128,4 @@ def test_a_call_that_only_resembles_an_ordinary_one_is_denied(rules, call):
     arguments = call.encode().split()
 
     with pytest.raises(RefusedError, match="NOPERM"):
-        permissions_of(rules.encode().split()).check(COMMANDS[arguments[0]], arguments)
+        permissions_of(rules.encode().split()).check(COMMANDS[arguments[0]], arguments, FEEDS)

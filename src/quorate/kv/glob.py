@@ -130,6 +130,11 @@ def compile_pattern(pattern: bytes) -> Matcher:
     return re.compile(first + inner + last, re.DOTALL).fullmatch
 
 
+def ends_with_star(pattern: bytes) -> bool:
+    """Whether a pattern that matches a name also matches every name that starts with it."""
+    return _elements(pattern)[-1:] == [b"*"]
+
+
 def _one_byte(element: bytes) -> bytes:
     if not element.startswith(b"["):
         return b"." if element == b"?" else re.escape(element[-1:])

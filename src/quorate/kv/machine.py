@@ -15,6 +15,7 @@ from quorate.kv.acl.users import Users, UsersChanged
 from quorate.kv.data.database import DatabaseCounts
 from quorate.kv.data.events.records import Event, SettingsChanged
 from quorate.kv.data.events.stream import KeyInterest
+from quorate.kv.data.feeds import FeedTable
 from quorate.kv.data.keyspace import (
     DATABASES,
     DEFAULT_MAX_VALUE_BYTES,
@@ -192,6 +193,10 @@ class KeyValueMachine:
     def users(self) -> Users:
         """The users as of the last entry."""
         return self._user_table.users
+
+    @property
+    def feeds(self) -> FeedTable:
+        return self._keyspace.feeds.table
 
     def describe_running(self) -> str:
         """Names the command that has paused, with its script and its first key, but no value."""

@@ -154,7 +154,7 @@ class ReadExecutor:
             if type(query) is TransactionQuery:
                 return self._execute_transaction(query, sender)
             if sender is not None:
-                sender.check(query.command, query.arguments, context.level)
+                sender.check(query.command, query.arguments, self._keyspace.feeds.table)
             if query.reader:
                 query.command.track_keys(context, query.arguments, query.reader)
             context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(query.arguments))
@@ -204,7 +204,7 @@ class ReadExecutor:
         assert isinstance(write, (LoggedTransaction, LongTransaction))
         calls: transactions.Calls = write.calls if isinstance(write, LoggedTransaction) else write
         if sender is not None:
-            transactions.check(write.watched, calls, sender, context.level)
+            transactions.check(write.watched, calls, sender, keyspace.feeds.table)
         if write.watched and transactions.is_outdated(write.watched, keyspace):
             return NULL_ARRAY
         is_limited_by_query = query.max_reply_bytes < keyspace.max_reply_bytes

@@ -14,6 +14,7 @@ from mypy_extensions import mypyc_attr
 from quorate.kv.acl.permissions import Permissions
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.commands.constants import CONSTANTS
+from quorate.kv.data.feeds import FeedTable
 from quorate.kv.data.keyspace import DATABASES, Keyspace
 from quorate.kv.data.values import OWN_SLOTS
 from quorate.kv.definitions.context import Context
@@ -62,14 +63,20 @@ def traits_of(calls: Calls, level: int) -> TransactionTraits | None:
     return traits
 
 
-def check(watched: list[Watched], calls: Calls, user: Permissions, level: int) -> None:
+def check(
+    watched: list[Watched],
+    calls: Calls,
+    user: Permissions,
+    feeds: FeedTable,
+    level: int | None = None,
+) -> None:
     """Raises `DeniedError` unless the user may run the whole transaction, which must be valid."""
     for each in watched:
         user.check_watched(each.key)
         pause_point()
     for _, arguments in calls:
         if arguments[0] in COMMANDS:
-            user.check(COMMANDS[arguments[0]], arguments, level)
+            user.check(COMMANDS[arguments[0]], arguments, feeds, level)
             pause_point()
 
 

@@ -196,10 +196,10 @@ class WriteExecutor:
         context.check_permission = None
         if self._user_table.must_check(user, level):
             context.check_permission = check = self._user_table.permissions(user).check
-            check(command, arguments, level)
+            check(command, arguments, keyspace.feeds.table, level)
         elif self._user_table.must_check_channels(user, level):
             context.check_permission = check = self._user_table.permissions(user).check_channels
-            check(command, arguments, level)
+            check(command, arguments, keyspace.feeds.table, level)
         if level < Since.RESERVE and command.may_add_data and keyspace.is_full:
             raise out_of_memory()
         context.spend(COMMAND_STEPS + ARGUMENT_STEPS * len(arguments) + size // COPIED_PER_STEP)
@@ -297,7 +297,7 @@ class WriteExecutor:
             and (traits.uses_channels or traits.is_scripting)
         ):
             sender = self._user_table.permissions(user)
-            transactions.check(watched, calls, sender, level)
+            transactions.check(watched, calls, sender, keyspace.feeds.table, level)
             self._context.check_permission = sender.check
         if level < Since.RESERVE and keyspace.is_full and traits.may_add_data:
             raise out_of_memory()

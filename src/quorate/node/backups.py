@@ -257,7 +257,7 @@ _BACKUP = Subcommands[CommandResult]("QUORATE.BACKUP", None)
 def _check_backup(user: User, _: Arguments, parser: Parser) -> None:
     """Requires the right to grant any permission, since a backup contains all keys and users."""
     for needed in ([b"QUORATE.SNAPSHOT"], [b"ACL", b"SETUSER"]):
-        user.check(parser.table.commands[needed[0]], needed)
+        user.check(parser.table.commands[needed[0]], needed, parser.feeds)
 
 
 @BACKUPS.command(

@@ -154,11 +154,13 @@ def test_muted_monitor_gets_no_line_not_even_one_that_has_waited(cluster, call, 
     assert (ok, calls_in(lines)) == (b"OK", [b'"CLIENT" "REPLY" "ON"'])
 
 
-@pytest.mark.parametrize("change", ["SETUSER u -monitor", "SETUSER u -@dangerous", "DELUSER u"])
+@pytest.mark.parametrize(
+    "change", ["SETUSER u -monitor", "SETUSER u resetkeys", "SETUSER u -@dangerous", "DELUSER u"]
+)
 @pytest.mark.long
 def test_monitor_that_loses_the_permission_is_ended(cluster, client, call, change):
     admin, monitor = cluster.leader.connect(), client.server.connect()
-    call("ACL", "SETUSER", "u", "on", ">secret", "+monitor", by=admin)
+    call("ACL", "SETUSER", "u", "on", ">secret", "+monitor", "%R~*", by=admin)
     call("AUTH", "u", "secret", by=monitor)
     assert call("MONITOR", by=monitor) == [b"OK"]
     call("ACL", "SETUSER", "u", "+get", by=admin)

@@ -4,14 +4,20 @@ Every node checks every command of every script, so the usual case has a fast pa
 selector allows the command whatever its arguments, and allows reading and writing either all keys
 or a prefix of each key. The fast path never denies a call. Whatever it does not recognize goes to
 `check_fully`, which defines the rules and produces all denials.
+
+Redis's rules let some calls reveal values that the user may not read. Two more rules prevent that:
+`Definition.reveals` and `Selector.allows_feed`. They apply to every call that a node receives, and
+to log entries since level 11.
 """
 
 from collections.abc import Sequence
 from typing import Final
 
 from quorate.kv.acl.selectors import DeniedError, Selector
-from quorate.kv.definitions.access import ANY, READ_ALL, UsedKeys
+from quorate.kv.data.feeds import NO_FEEDS, FeedTable
+from quorate.kv.definitions.access import ANY, READ, READ_ALL, WRITE, UsedKeys
 from quorate.kv.definitions.definition import Definition
+from quorate.protocol.levels import Since
 from quorate.slices import pause_point
 
 _KEYS_PER_PAUSE: Final = 64
@@ -30,33 +36,58 @@ class Permissions:
         self._prefixes = self._first.writable_prefixes()
         self._depends_only_on_keys: dict[Definition, bool] = {}
 
-    def check(self, command: Definition, arguments: list[bytes], level: int | None = None) -> None:
+    def check(
+        self,
+        command: Definition,
+        arguments: list[bytes],
+        feeds: FeedTable,
+        level: int | None = None,
+    ) -> None:
         """Raises `DeniedError` unless the call is allowed. Pass `level` when applying an entry."""
         if not self.is_plainly_allowed(command, arguments):
-            self.check_fully(command, arguments, level)
+            self.check_fully(command, arguments, feeds, level)
 
     def check_channels(
-        self, command: Definition, arguments: list[bytes], level: int | None = None
+        self,
+        command: Definition,
+        arguments: list[bytes],
+        feeds: FeedTable,
+        level: int | None = None,
     ) -> None:
         """Like `check`, for a user who is known to be allowed all commands and keys."""
         if command.channel_right:
-            self.check_fully(command, arguments, level)
+            self.check_fully(command, arguments, feeds, level)
 
     def check_watched(self, key: bytes) -> None:
         """Raises `DeniedError` unless the user may learn whether a key exists or has changed."""
         if not any(selector.allows_key(key, ANY) for selector in self._selectors):
             raise DeniedError(self._name, "watch", key)
 
+    def reads_all_keys(self) -> bool:
+        return any(selector.allows_key(b"", READ_ALL) for selector in self._selectors)
+
     # ------------------------------------------------------------------ the general path
 
-    def check_fully(self, command: Definition, arguments: list[bytes], level: int | None) -> None:
+    def check_fully(
+        self, command: Definition, arguments: list[bytes], feeds: FeedTable, level: int | None
+    ) -> None:
         """Like `check`, without the fast path."""
         name, categories = command.permission(arguments, level)
         used = command.used_channels if command.channel_right else command.used_keys
-        self.require(name, categories, arguments[1] if len(arguments) > 1 else b"", used(arguments))
+        keys = used(arguments)
+        if level is not None and level < Since.GUARDED_VALUES:
+            feeds = NO_FEEDS
+        elif command.reveals is not None and keys:
+            keys = keys + command.reveals(arguments)
+        self.require(name, categories, arguments[1] if len(arguments) > 1 else b"", keys, feeds)
 
     def require(
-        self, name: str, categories: Sequence[str], first_argument: bytes, keys: UsedKeys
+        self,
+        name: str,
+        categories: Sequence[str],
+        first_argument: bytes,
+        keys: UsedKeys,
+        feeds: FeedTable = NO_FEEDS,
     ) -> None:
         """Raises `DeniedError` unless a command of this name is allowed on these keys."""
         furthest = -1
@@ -65,7 +96,10 @@ class Permissions:
                 for position, (key, rights) in enumerate(keys):
                     if position % _KEYS_PER_PAUSE == _KEYS_PER_PAUSE - 1:
                         pause_point()
-                    if not selector.allows_key(key, rights):
+                    feed = feeds.by_stream.get(key) if rights in (READ, READ | WRITE) else None
+                    if not selector.allows_key(key, rights) or (
+                        feed is not None and not selector.allows_feed(feed)
+                    ):
                         furthest = max(furthest, position)
                         break
                 else:

@@ -12,6 +12,7 @@ from functools import cached_property
 import msgspec
 from msgspec.structs import replace
 
+from quorate.kv.data.feed_definition import STREAM_PREFIX, Feed
 from quorate.kv.definitions.access import (
     ANY,
     CATEGORIES,
@@ -20,10 +21,11 @@ from quorate.kv.definitions.access import (
     MAX_CHANNEL_BYTES,
     READ,
     READ_ALL,
+    READ_PREFIX,
     WRITE,
 )
 from quorate.kv.errors import RefusedError
-from quorate.kv.glob import Matcher, compile_pattern
+from quorate.kv.glob import Matcher, compile_pattern, ends_with_star
 
 UNKNOWN_NAME = "Unknown command or category name in ACL"
 _SYNTAX = "Syntax error"
@@ -116,21 +118,42 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
             return self.keys is None or any(
                 pattern == b"*" and rights & READ for pattern, rights in self.keys
             )
+        if needed == READ_PREFIX:
+            return self.keys is None or any(map(ends_with_star, self._reading_patterns(key)))
         for matches, rights in self._patterns:
             if rights & needed == needed and matches(key):
                 return True
         return self.keys is None
+
+    def allows_feed(self, feed: Feed) -> bool:
+        """Whether the values in a feed may be read, given that some pattern matches its stream.
+
+        A pattern such as `*:tenant` may match the stream by accident. So either the keys themselves
+        must be readable, or the pattern must be meant for feeds.
+        """
+        return self.allows_key(feed.prefix, READ_PREFIX) or any(
+            pattern.startswith(STREAM_PREFIX) for pattern in self._reading_patterns(feed.stream)
+        )
+
+    def _reading_patterns(self, key: bytes) -> list[bytes]:
+        rules = zip(self.keys or (), self._patterns, strict=True)
+        return [text for (text, rights), (matches, _) in rules if rights & READ and matches(key)]
 
     @cached_property
     def _patterns(self) -> list[tuple[Matcher, int]]:
         return [(compile_pattern(pattern), rights) for pattern, rights in self.keys or ()]
 
     def writable_prefixes(self) -> list[bytes]:
-        """Returns the prefixes of rules such as `~app:*`, which allow reading and writing."""
+        """Returns the prefixes of rules such as `~app:*`, which allow reading and writing.
+
+        Rules such as `~q*` are left out, because `allows_feed` limits them.
+        """
         return [
             pattern[:-1]
             for pattern, rights in self.keys or ()
-            if rights == READ | WRITE and _prefix_pattern(pattern)
+            if rights == READ | WRITE
+            and _prefix_pattern(pattern)
+            and not STREAM_PREFIX.startswith(pattern[:-1])
         ]
 
     def allows_channel(self, name: bytes, *, is_pattern: bool) -> bool:

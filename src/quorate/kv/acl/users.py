@@ -16,6 +16,7 @@ import msgspec
 from quorate.kv.acl.permissions import Permissions
 from quorate.kv.acl.selectors import EVERYTHING, Selector
 from quorate.kv.data.events.records import StateChange
+from quorate.kv.data.feeds import FeedTable
 from quorate.kv.definitions.definition import Definition
 from quorate.kv.errors import RefusedError
 
@@ -60,9 +61,9 @@ class User(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     def permissions(self) -> Permissions:
         return Permissions(self.name, self.selectors)
 
-    def check(self, command: Definition, arguments: list[bytes]) -> None:
+    def check(self, command: Definition, arguments: list[bytes], feeds: FeedTable) -> None:
         """Raises `DeniedError` unless a call that this node has received is allowed."""
-        self.permissions.check(command, arguments)
+        self.permissions.check(command, arguments, feeds)
 
     @property
     def has_all_channels(self) -> bool:

@@ -9,6 +9,8 @@ READ: Final = 1
 WRITE: Final = 2
 READ_ALL: Final = 4
 """The right to read every key, required when a command builds key names from a pattern."""
+READ_PREFIX: Final = 5
+"""The right to read every key that starts with the given name."""
 
 CHANNEL_NAME: Final = 8
 CHANNEL_PATTERN: Final = 16

@@ -69,7 +69,7 @@ class Context:
         """Whether a script has called the command."""
         self.admission: Admission | None = None
         """Decides whether the current write is allowed, if the cluster is full."""
-        self.check_permission: Callable[[Any, list[bytes], int], None] | None = None
+        self.check_permission: Callable[[Any, list[bytes], Any, int], None] | None = None
         """Checks another call by this user, like `Permissions.check`; None if unrestricted."""
 
     def collection(self, key: bytes, kind: type[CollectionT]) -> CollectionT:

@@ -118,6 +118,8 @@ class Definition:
         """The right required for the command's channels; 0 if it takes no channels."""
         self.has_key_finder = not isinstance(keys, str)
         """Whether a function finds the keys. If not, the syntax gives their positions."""
+        self.reveals: FindKeys | None = None
+        """Finds the rights that a call needs besides `used_keys`, because it reveals values."""
         self._find_keys = None if isinstance(keys, str) else keys
         self._rights = [RIGHTS[each] for each in keys.split()] if isinstance(keys, str) else []
 
@@ -210,6 +212,7 @@ class Command(Definition):
         is_push: bool,
         waits_for: FindDemand | None,
         has_payload: bool,
+        reveals: FindKeys | None,
     ) -> None:
         is_write = not {"write", "may_replicate"}.isdisjoint(flags.split())
         keys = keys or ("w" if is_write else "r")
@@ -217,6 +220,7 @@ class Command(Definition):
             syntax, flags, summary, group=group, level=level, keys=keys, subcommands=subcommands
         )
         self.run = run
+        self.reveals = reveals
         self.is_write = is_write
         self.may_add_data = "denyoom" in self.flags
         """Whether the command can be rejected because of `maxmemory`."""
@@ -366,6 +370,7 @@ class Family:
         is_push: bool = False,
         waits_for: FindDemand | None = None,
         has_payload: bool = False,
+        reveals: FindKeys | None = None,
     ) -> Callable[[Run], Run]:
         """Returns a decorator that makes a function the definition of a command.
 
@@ -391,6 +396,7 @@ class Family:
                 is_push=is_push,
                 waits_for=waits_for,
                 has_payload=has_payload,
+                reveals=reveals,
             )
             self.commands[command.name.upper().encode()] = command
             return run

@@ -275,7 +275,7 @@ class ScriptHost(Host):
         if check is not None:
             self.steps += _CHECK_STEPS * len(arguments)
             try:
-                check(command, arguments, self._context.level)
+                check(command, arguments, self._context.keyspace.feeds.table, self._context.level)
             except RefusedError as error:
                 raise RefusedError(f"ACL failure in script: {error.text}") from None
 

@@ -36,7 +36,7 @@ _ATTEMPTED_CALL: Final = 2
 def _access_rule(position: int) -> AccessRule:
     def check(user: User, arguments: Arguments, parser: Parser) -> None:
         call = arguments[position:]
-        user.check(_find_blocking(call, parser), call)
+        user.check(_find_blocking(call, parser), call, parser.feeds)
 
     return AccessRule(check=check)
 

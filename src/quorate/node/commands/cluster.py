@@ -167,7 +167,7 @@ def level(context: NodeContext) -> Reply:
 def _check_ask(user: User, arguments: Arguments, parser: Parser) -> None:
     """Checks the relayed command too, because the other member may lag behind."""
     for call in (arguments, arguments[2:]):
-        user.check(parser.find(call), call)
+        user.check(parser.find(call), call, parser.feeds)
 
 
 @ADMINISTRATION.command(

@@ -2,6 +2,8 @@
 
 from itertools import zip_longest
 
+from quorate.kv.acl.users import User
+from quorate.kv.definitions.access import READ_ALL, categories_of
 from quorate.kv.definitions.subcommands import SURPLUS, Subcommands
 from quorate.kv.errors import RefusedError, printable
 from quorate.node.connection_table import ConnectionTable
@@ -10,7 +12,8 @@ from quorate.node.logins.authorizer import Authorizer
 from quorate.node.monitoring.histogram import Histogram
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.slow_log import COMMAND, LOG_SYNC, LatencyEvents, LatencySeries
-from quorate.node.requests.node_command import NodeContext, NodeFamily
+from quorate.node.requests.node_command import AccessRule, NodeContext, NodeFamily
+from quorate.node.requests.parser import Arguments, Parser
 from quorate.node.traits import Trait
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.integers import is_integer
@@ -53,12 +56,18 @@ class MonitorWatch(NodePart):
             self.sleep()
 
 
+def _check_monitor(user: User, _arguments: Arguments, _parser: Parser) -> None:
+    """A monitor sees the values that all other users write."""
+    user.permissions.require("monitor", categories_of("admin"), b"", [(b"*", READ_ALL)])
+
+
 @MONITORING.command(
     "MONITOR",
     "admin noscript loading stale",
     "Shows the commands that this node accepts.",
     Trait.NOT_IN_TRANSACTION,
     Trait.OBSERVES_NODE,
+    access_rule=AccessRule(check=_check_monitor),
 )
 def monitor(context: NodeContext) -> Reply:
     context.part(MonitorWatch).add(context.connection)
@@ -88,7 +97,10 @@ def slowlog_get(context: NodeContext, count: bytes = b"10", *surplus: bytes) -> 
         raise _SLOWLOG.refusal(SURPLUS, context.arguments[1])
     if not is_integer(count) or int(count) < -1:
         raise RefusedError("count should be greater than or equal to -1")
-    return context.part(Meter).slow_log.newest(None if count == b"-1" else int(count))
+    return context.part(Meter).slow_log.newest(
+        None if count == b"-1" else int(count),
+        shows_arguments=context.part(Authorizer).may_read_all_keys(context.connection),
+    )
 
 
 @_SLOWLOG.define("LEN", "Return the length of the slowlog.")

@@ -307,8 +307,8 @@ _PART_CALLS: Final = 512
 """This many calls are checked and encoded in a few milliseconds."""
 
 
-def _check_as(name: bytes, user: User, arguments: Arguments, _: Parser) -> None:
-    user.check(INTERNAL.commands[name], arguments)
+def _check_as(name: bytes, user: User, arguments: Arguments, parser: Parser) -> None:
+    user.check(INTERNAL.commands[name], arguments, parser.feeds)
 
 
 def _read_as(name: bytes, context: NodeContext) -> Read:
@@ -358,7 +358,7 @@ def watch(context: NodeContext) -> Read:
 def _check_exec(user: User, arguments: Arguments, parser: Parser) -> None:
     watched, begin = _watched_in(parser, arguments, 0)
     calls = [(0, call) for call in _transacted_calls(parser, arguments, begin, None, [])]
-    transactions.check(watched, calls, user.permissions, parser.level)
+    transactions.check(watched, calls, user.permissions, parser.feeds)
 
 
 @STATELESS_TRANSACTIONS.command(

@@ -15,6 +15,7 @@ from quorate.kv.acl.selectors import DeniedError
 from quorate.kv.acl.users import ANONYMOUS, FIRST_USERS, NoLoginError, User
 from quorate.kv.definitions.definition import Definition
 from quorate.kv.errors import RefusedError
+from quorate.kv.machine import KeyValueMachine
 from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE
 from quorate.node.connection_table import WaitList
 from quorate.node.connections.connection import Connection
@@ -267,6 +268,9 @@ class Authorizer(NodePart):
         """Whether the known users allow a client to use `MONITOR`."""
         return self._denial(connection, self._parser.commands[b"MONITOR"], [b"MONITOR"]) is None
 
+    def may_read_all_keys(self, connection: Connection) -> bool:
+        return self._user(connection).permissions.reads_all_keys()
+
     def _user(self, connection: Connection) -> User:
         login = connection.state.login
         user = self._known.users.by_id.get(ANONYMOUS if login is None else login.user)
@@ -283,6 +287,9 @@ class Authorizer(NodePart):
             if user.id not in users.unrestricted or (
                 command.channel_right and user.id in users.limited_in_channels
             ):
+                machine = self.parts.replica.state.machine
+                if isinstance(machine, KeyValueMachine):
+                    self._parser.feeds = machine.feeds
                 check_call(user, command, arguments, self._parser)
         except (NoLoginError, DeniedError) as denial:
             return denial

@@ -53,7 +53,7 @@ def check_permission(user: User, command: Definition, arguments: Arguments, pars
     if check is not None:
         check(user, arguments, parser)
     elif "no_auth" not in command.flags and Trait.NO_RULE not in command.traits:
-        user.permissions.check(command, arguments)
+        user.check(command, arguments, parser.feeds)
 
 
 def check_name(table: CommandTable, rule: str) -> None:

@@ -48,9 +48,11 @@ class _SlowCommand:
             self._name,
         )
 
-    def reply(self) -> Reply:
+    def reply(self, *, shows_arguments: bool) -> Reply:
         kept = self._arguments
         arguments = shown_arguments(kept) if isinstance(kept, list) else kept
+        if not shows_arguments:
+            arguments = arguments[:1]
         date_s = self._date_us // 1_000_000
         return [self._number, date_s, self._duration_us, arguments, self._address, self._name]
 
@@ -87,9 +89,11 @@ class SlowLog:
     def __len__(self) -> int:
         return len(self._entries)
 
-    def newest(self, count: int | None) -> list[Reply]:
+    def newest(self, count: int | None, *, shows_arguments: bool) -> list[Reply]:
         """Returns this many entries as `SLOWLOG GET` shows them; all for None."""
-        return [entry.reply() for entry in islice(self._entries, count)]
+        return [
+            entry.reply(shows_arguments=shows_arguments) for entry in islice(self._entries, count)
+        ]
 
     def move(self, mover: Mover) -> Iterator[None]:
         """See `quorate.defragmentation`."""

@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 
 from quorate.kv.commands.dumps.plain import with_plain_value
+from quorate.kv.data.feeds import NO_FEEDS
 from quorate.kv.data.keyspace import databases_at
 from quorate.kv.definitions.definition import Command, Definition
 from quorate.kv.definitions.demand import Demand
@@ -78,6 +79,8 @@ class Parser:
         self.limits = limits
         self.is_level_current = True
         """False while the node cannot serve, and so may miss that the level was raised."""
+        self.feeds = NO_FEEDS
+        """The feeds that this node knows. The `Authorizer` updates them before each check."""
         self._last_call: Arguments = []
         self._last_demand: Demand | None = None
         self.set_level(1)

@@ -22,6 +22,7 @@ from quorate.kv.commands.sorted_sets.results import (
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.sorted_value import SortedSet
+from quorate.kv.definitions.access import READ, UsedKeys
 from quorate.kv.definitions.context import Context
 from quorate.kv.definitions.definition import Family
 from quorate.kv.definitions.parsing import syntax_error
@@ -50,10 +51,21 @@ _INCR: Final = 32
 _OPTIONS: Final = {b"NX": _NX, b"XX": _XX, b"GT": _GT, b"LT": _LT, b"CH": _CH, b"INCR": _INCR}
 
 
+def _incremented_key(arguments: list[bytes]) -> UsedKeys:
+    """`INCR` returns the score."""
+    for word in arguments[2:-2]:
+        option = _option_of(word)
+        if option in {0, _INCR}:
+            return [(arguments[1], READ)] if option else []
+        pause_point()
+    return []
+
+
 @_command(
     "ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]",
     "write denyoom fast",
     "Adds members to a sorted set, or updates their scores. Returns the number of new members.",
+    reveals=_incremented_key,
 )
 def zadd(context: Context, key: bytes, *arguments: bytes) -> Reply:
     options, scores, members = _parse_additions(context, arguments)

@@ -13,7 +13,7 @@ from quorate.kv.data.feed_definition import (
 )
 from quorate.kv.data.feeds import FeedTable
 from quorate.kv.data.types.streams.stream import Trimming
-from quorate.kv.definitions.access import READ, WRITE, UsedKeys
+from quorate.kv.definitions.access import READ, READ_PREFIX, WRITE, UsedKeys
 from quorate.kv.definitions.context import Context
 from quorate.kv.definitions.definition import Family
 from quorate.kv.definitions.parsing import parse_at_least
@@ -39,12 +39,17 @@ def _used_keys(arguments: list[bytes]) -> UsedKeys:
     return [(key, right) for key in arguments[2:3]]
 
 
+def _reported_keys(arguments: list[bytes]) -> UsedKeys:
+    return [(prefix, READ_PREFIX) for prefix in arguments[3:4] if arguments[1].upper() == b"ADD"]
+
+
 @FEEDS.command(
     "QUORATE.FEED subcommand [argument ...]",
     "may_replicate",
     "Manages change feeds: streams that record every change to the keys with a given prefix.",
     level=Since.FEEDS,
     keys=_used_keys,
+    reveals=_reported_keys,
     subcommands=_FEED,
 )
 def feed_(context: Context, *arguments: bytes) -> Reply:

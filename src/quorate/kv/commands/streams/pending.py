@@ -25,10 +25,11 @@ from quorate.kv.commands.streams.replies import ReplyMeter
 from quorate.kv.data.types.streams.groups import PENDING_ENTRY_BYTES, Group, PendingEntry
 from quorate.kv.data.types.streams.rows import ROW_STEPS
 from quorate.kv.data.types.streams.stream import Stream
+from quorate.kv.definitions.access import READ, UsedKeys
 from quorate.kv.definitions.context import Context
 from quorate.kv.definitions.definition import Family, Returns
 from quorate.kv.definitions.parsing import parse_at_least, syntax_error
-from quorate.kv.definitions.syntax import parse_integer
+from quorate.kv.definitions.syntax import as_keyword, parse_integer
 from quorate.kv.errors import RefusedError
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.replies import NULL_ARRAY, Reply
@@ -40,6 +41,8 @@ _command = partial(STREAM_PENDING.command, level=7, is_raw=True)
 
 _ACKNOWLEDGE_STEPS: Final = 7 * ROW_STEPS
 _SCAN_STEPS: Final = 4
+_OPTION_WORDS: Final = 10
+"""The length of all options of `XCLAIM` together."""
 _LOOKUP_STEPS: Final = 2 * ROW_STEPS
 _DEFAULT_CLAIMED: Final = 100
 _MOST_CLAIMED: Final = MAX_INTEGER // 16
@@ -209,12 +212,18 @@ class _Claim:
             report_new(context, key)
 
 
+def _claimed_stream(arguments: list[bytes]) -> UsedKeys:
+    has_only_ids = any(as_keyword(word) == b"JUSTID" for word in arguments[6:][-_OPTION_WORDS:])
+    return [] if has_only_ids else [(arguments[1], READ)]
+
+
 @_command(
     "XCLAIM key group consumer min-idle-time id [id ...] [IDLE milliseconds] "
     "[TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID last-id]",
     "write fast",
     "Transfers pending entries that have been idle long enough to a consumer, and returns them.",
     returns=Returns.ENTRIES,
+    reveals=_claimed_stream,
 )
 def xclaim(context: Context, key: bytes, name: bytes, consumer: bytes, *arguments: bytes) -> Reply:
     stream, group = find_group(context, key, name)
@@ -268,6 +277,7 @@ def _parse_claim_options(context: Context, claim: _Claim, options: Sequence[byte
     "Claims idle entries like `XCLAIM`, starting at an id. Returns the start id for the next "
     "call, the claimed entries, and the pending ids whose entries were deleted.",
     returns=Returns.ENTRIES,
+    reveals=_claimed_stream,
 )
 def xautoclaim(
     context: Context, key: bytes, name: bytes, consumer: bytes, *arguments: bytes

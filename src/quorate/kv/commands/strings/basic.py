@@ -230,8 +230,8 @@ def _comparison_of(context: Context, key: bytes, options: Options) -> str:
     for comparison in options:
         if comparison in COMPARISONS:
             if comparison != "IFEQ" and context.check_permission is not None:
-                with_get = [b"SET", key, b"", b"GET"]
-                context.check_permission(STRINGS.commands[b"SET"], with_get, context.level)
+                with_get, feeds = [b"SET", key, b"", b"GET"], context.keyspace.feeds.table
+                context.check_permission(STRINGS.commands[b"SET"], with_get, feeds, context.level)
             return comparison
     return ""
 
