@@ -16,6 +16,7 @@ GET = encode_command("GET", "k")
     [
         b"+RESET\r\n",
         b"-NOAUTH Authentication required.\r\n",
+        b"-ERR 'RESET' is refused: this node replicates a class and has no keys.\r\n",
         b"-ERR unknown command `RESET`, with args beginning with: \r\n",
     ],
 )

@@ -8,7 +8,7 @@ import pytest
 from tests.embedded.shelf import QUICK, Shelf
 from tests.support.in_process import quorate
 
-from quorate import ReplicatedMachine
+from quorate import AsyncEmbeddedNode, ReplicatedMachine
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import ask
 from quorate.node.parts import COMMANDS, OPERATOR_TABLE
@@ -47,6 +47,15 @@ async def test_nothing_but_the_programs_calls_reaches_its_machine(fleet):
             assert "embedded in a program and has no keys" in (await send(*call)).text
         await node.apply(b"last")
     assert seen == [b"first", b"last"]
+
+
+@pytest.mark.long
+async def test_login_without_tls_beyond_loopback(fleet):
+    """The port rejects `RESET`, with which such a client asks whether it may use plain text."""
+    options = {"members": {1: fleet.peers[1]}, "admin": fleet.admins[1], "admin_password": "secret"}
+    async with AsyncEmbeddedNode(Shelf, node=1, directory=fleet.directory, **options):
+        name = "127.1:" + fleet.admins[1].rpartition(":")[2]  # the client takes it for a host name
+        assert await ask(name, b"PING", timeout_s=60, access=Access(password="secret")) == b"PONG"
 
 
 def test_a_new_command_is_not_served_unnoticed():

@@ -21,8 +21,10 @@ from quorate.runtime.tls.session import TlsSession
 _LOGIN: Final = re.compile(rb"\*\d+\r\n\$4\r\nAUTH\r\n")
 _RESET: Final = b"*1\r\n$5\r\nRESET\r\n"
 """It changes nothing on a new connection, and unlike `PING`, it needs no login."""
-_ACCEPTANCE: Final = re.compile(rb"(\+|-(?!ERR |DENIED )|-ERR .*[Cc]ommand).*\r\n")
-"""Servers reject a connection with `ERR` or `DENIED`. An old Redis only rejects the command."""
+_ACCEPTANCE: Final = re.compile(rb"(\+|-(?!ERR |DENIED )|-ERR .*(RESET|[Cc]ommand)).*\r\n")
+"""Servers reject a connection with `ERR` or `DENIED`. An embedded node or an old Redis rejects only
+the command, which shows that it has read the plain text.
+"""
 _PARTIAL_LINE: Final = re.compile(rb"[+-].{0,1024}")
 
 
