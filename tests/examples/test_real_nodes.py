@@ -9,11 +9,11 @@ from tests.examples.terminals import Terminals, edited, files_of, programs_of
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
-def test_counter_counts_with_two_of_three_nodes(tmp_path):
+def test_counter_counts_on_three_nodes(tmp_path):
     with Terminals(tmp_path, {"counter.py": programs_of("index.md")[0]}) as terminals:
-        majority = [terminals.python("counter.py", node) for node in (1, 2)]
-        first, second = sorted(int(terminal.output.wait_for("")) for terminal in majority)
-    assert 1 == first < second
+        nodes = [terminals.python("counter.py", node) for node in (1, 2, 3)]
+        first, second, third = sorted(int(terminal.output.wait_for("")) for terminal in nodes)
+    assert 1 == first < second < third
 
 
 def test_scheduler_runs_its_jobs(tmp_path):
@@ -21,7 +21,8 @@ def test_scheduler_runs_its_jobs(tmp_path):
     files["serve.py"] = edited(files["serve.py"], "WORK_S = 5", "WORK_S = 0")
     with Terminals(tmp_path, files) as terminals:
         terminals.python("serve.py", 1)
-        producer = terminals.python("serve.py", 2, "report.pdf")
+        terminals.python("serve.py", 2)
+        producer = terminals.python("serve.py", 3, "report.pdf")
         assert producer.output.wait_for("report.pdf is") == "report.pdf is done: rendered"
 
 
