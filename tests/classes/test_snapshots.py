@@ -129,7 +129,7 @@ def test_a_command_that_reads_the_clock_is_found_without_an_operator():
     cluster = ClassCluster(Store, compare_period_s=2)
     cluster.call(1, "read_the_clock")
     cluster.run(3 * SECOND)
-    assert "reads a clock" in cluster.findings(1)["replicas-differ"].action
+    assert "reads a clock" in cluster.findings(1)["replica-quarantined"].action
 
 
 @pytest.mark.long
@@ -139,7 +139,7 @@ def test_a_small_state_is_compared_every_minute():
     assert len(cluster.compare()) == 1
     cluster.call(1, "read_the_clock")
     cluster.run(61 * SECOND)
-    assert "replicas-differ" in cluster.findings(1)
+    assert "replica-quarantined" in cluster.findings(1)
 
 
 def test_a_single_node_that_differs_is_quarantined(cluster):

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.protocol.status import NodeStatus
+from quorate.protocol.status import ADOPTION_ADVICE, NodeStatus
 from quorate.replica.rounds import RoundState
 
 _SILENT, _BEHIND, _CUT_OFF = "silent", "behind", "cut off"
@@ -74,6 +74,10 @@ class RoundResult:
             CommandFailure: the members differ, or some were not compared.
         """
         digests = self._digests
+        if any(
+            each.quarantine and each.quarantine.awaits_adoption for each in self._statuses.values()
+        ):
+            raise CommandFailure(f"replicas differ: {ADOPTION_ADVICE}")
         if wrong := sorted({*self._outvoted, *self._quarantined}):
             commands = " and ".join(f"`quorate member heal {node}`" for node in wrong)
             raise CommandFailure(f"replicas differ: find out why, then run {commands}")

@@ -180,7 +180,7 @@ async def _wait_until_serving(leader: LeaderClient, server: str, node: int) -> N
     goal = (await leader.status()).commit_index
     while True:
         status = await leader.status_of(server)
-        if status is not None and status.quarantine is not None:
+        if status is not None and status.quarantine and not status.quarantine.awaits_adoption:
             raise CommandFailure(
                 f"node {node} is quarantined again, because {status.quarantine.cause}: the cause "
                 "is still there. Compare its machine and its installation with the others"

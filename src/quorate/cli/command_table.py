@@ -80,6 +80,10 @@ GROUPS = {
             "quorate.cli.cluster.compare",
             "Checks that all members hold the same data, while they keep serving.",
         ),
+        "adopt": ListedCommand(
+            "quorate.cli.backups.adopt",
+            "Makes all nodes of a replicated class use one stopped node's state.",
+        ),
         "date": ListedCommand(
             "quorate.cli.cluster.date",
             "Compares the cluster's Unix time with the clocks of its nodes.",

@@ -230,7 +230,7 @@ class AsyncNodeHandle(BaseNodeHandle[ClassT_co]):
             result: ResultT = self._calls.result_of(call)
             if result:
                 return result
-            while (link.changes, link.leader) == seen:
+            while (link.changes, link.leader) == seen and not link.is_quarantined:
                 if not await self._next_event(deadline):
                     raise UnavailableError(f"{name} did not become true in time")
 

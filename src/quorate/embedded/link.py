@@ -115,6 +115,8 @@ class NodeLink:
         """The leader's id, or None if the node knows no leader or is not running."""
         self.changes = 0
         """Grows with each change of the state, once `watch_changes` was called."""
+        self.is_quarantined = False
+        """Whether the node was quarantined in its last turn."""
         self.is_open = False
         """Whether calls are accepted."""
         self.failure: BaseException | None = None
@@ -222,7 +224,7 @@ class NodeLink:
     # ------------------------------------------------------------------ events
 
     async def next_event(self) -> None:
-        """Waits until `node`, `leader`, `changes` or `is_open` may have changed."""
+        """Waits until `node` or one of the public attributes may have changed."""
         if self._next_event is None:
             self._next_event = asyncio.Event()
         await self._next_event.wait()
@@ -305,7 +307,9 @@ class NodeLink:
             call.waiter()
         if self._watches_changes:
             self._note_changes(attached.node)
-        if self._awaits_idle:
+        is_quarantined = attached.node.overview.serving.quarantine is not None
+        if self._awaits_idle or is_quarantined != self.is_quarantined:
+            self.is_quarantined = is_quarantined
             self._wake_waiters()
 
     def detach(self) -> None:

@@ -33,7 +33,7 @@ node stay open.
 from typing import Final
 
 from quorate.kv.definitions.definition import Definition
-from quorate.node.calls.replies import QUARANTINED, REMOVED, encode_not_leader
+from quorate.node.calls.replies import REMOVED, encode_not_leader, encode_quarantined
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection
 from quorate.node.monitoring.overview import Overview
@@ -71,6 +71,8 @@ class Serving(NodePart):
         self._forwards = parts.settings.raft.forwarding
         self.may_shed = parts.service.has_keys and self._forwards
         """Whether clients can be shed. An application that embeds the node cannot move."""
+        self.is_class_stopped = False
+        """Whether no other node serves either, so that clients should not try them."""
         self._named_leader: tuple[NodeId | None, Configuration] | None = None  # in `_not_leader`
         self._not_leader = b""
         self._is_leaving = False
@@ -82,17 +84,19 @@ class Serving(NodePart):
         self.state.was_removed = True
         self.update_shedding()
 
-    def quarantine(self, cause: str, now: int) -> None:
+    def quarantine(self, cause: str, now: int, *, awaits_adoption: bool = False) -> None:
         """Starts a quarantine for the driver to save, unless the node is already quarantined."""
         if self.state.quarantine is None:
-            quarantine = Quarantine(cause, self.parts.info.read_wall_clock_ms())
+            quarantine = Quarantine(cause, self.parts.info.read_wall_clock_ms(), awaits_adoption)
+            if awaits_adoption:  # a replay after a restart would not give this state again
+                self._replica.request_snapshot()
             self.parts.turn.quarantine = quarantine
             self.enter_quarantine(quarantine, now)
 
     def enter_quarantine(self, quarantine: Quarantine, now: int) -> None:
         self.state.quarantine = quarantine
         self._replica.quarantine()
-        self.parts.turn.outage_error = QUARANTINED
+        self.parts.turn.outage_error = encode_quarantined(quarantine, is_final=False)
         for part in self.parts.in_order:
             part.withhold_data(now)
         self.update_shedding()
@@ -142,7 +146,7 @@ class Serving(NodePart):
         if self.state.was_removed:
             return REMOVED
         if self.state.quarantine is not None:
-            return QUARANTINED
+            return encode_quarantined(self.state.quarantine, is_final=self.is_class_stopped)
         if self._forwards or self._raft.is_leader:
             return None
         leader = self._raft.leader, self._raft.configuration

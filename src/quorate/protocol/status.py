@@ -18,6 +18,10 @@ EXPIRY_WARNING_MS = 30 * 86_400_000
 """The maximum time before a certificate's expiry at which warnings start."""
 LINK_NOT_MADE = "it was not made yet"
 """The `trouble` of a link before the first attempt has ended."""
+ADOPTION_ADVICE = (
+    "make the class's commands deterministic, and choose one node's state with `quorate adopt`, "
+    "unless that is done (docs/develop/embedding/versions.md)"
+)
 FOUNDED_TWICE = "was founded twice"
 """Every release puts this text in the `trouble` of a link to a node from another bootstrap."""
 
@@ -310,6 +314,8 @@ class Quarantine(msgspec.Struct, frozen=True):
     """A clause such as "its data differs from that of nodes 1 and 3 at index 812"."""
     since_ms: int = 0
     """When the quarantine started, in Unix milliseconds by the machine's clock; 0 if unknown."""
+    awaits_adoption: bool = False
+    """Whether the node replicates a class, and waits for the state chosen with `quorate adopt`."""
 
 
 class PreferenceStatus(msgspec.Struct, frozen=True):

@@ -58,6 +58,13 @@ class OrderlyStop(msgspec.Struct, frozen=True):
     index: int
 
 
+class Adoption(msgspec.Struct, frozen=True, order=True):
+    """An operator's choice of the node whose state all nodes of a class use. The greatest wins."""
+
+    date_ms: int = 0
+    node: int = 0
+
+
 class Identity(msgspec.Struct, frozen=True, kw_only=True):
     """The identity of a data directory; replaced, never changed in place.
 
@@ -80,6 +87,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
             The key/value table has no name, and its file does not have this field.
         failure: the last failure that the node has reported, if any.
         stop: the last shutdown at which the log of a class had entries that were never executed.
+        adoption: the choice from which the state of a class descends, if there was one.
     """
 
     cluster_id: str
@@ -95,6 +103,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     machine: str | msgspec.UnsetType = msgspec.UNSET
     failure: ReportedFailure | msgspec.UnsetType = msgspec.UNSET
     stop: OrderlyStop | msgspec.UnsetType = msgspec.UNSET
+    adoption: Adoption | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def machine_name(self) -> str:

@@ -18,9 +18,10 @@ class ClassCluster(Cluster):
         others: the nodes that begin with another release, by id.
     """
 
-    def __init__(self, cls, *, others=None, compare_period_s=0):
-        self.hosts = {node: host_of((others or {}).get(node, cls)) for node in (1, 2, 3)}
+    def __init__(self, cls, *, others=None, compare_period_s=0, size=3):
+        self.hosts = {node: host_of((others or {}).get(node, cls)) for node in range(1, size + 1)}
         super().__init__(
+            size,
             service=class_service(self.hosts[1]),
             features=(COMPARISON,),
             snapshots=SnapshotSettings(max_raft_state=NEVER),

@@ -9,11 +9,8 @@ embedded nodes skip the commands themselves (`replica.failures`).
 
 import re
 import secrets
-import shutil
 import sys
 from collections.abc import Collection
-from contextlib import closing
-from itertools import count
 from pathlib import Path
 
 import click
@@ -34,12 +31,13 @@ from quorate.cli.common.terminal import print_plain_table, print_warning
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica import failures
 from quorate.replica.state_machine import ApplyError, NewHistory, Place
-from quorate.restore.new_cluster import copy_file, is_made, make_cluster_without
+from quorate.restore.new_cluster import is_made, make_cluster_without
 from quorate.restore.node_data import NodeData
 from quorate.restore.points_in_time import LATEST
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.data_directory import naming_misplaced_data
 from quorate.runtime.files.disk import DirectoryDisk
+from quorate.server.life.healing import keep_files
 from quorate.storage.disaster import Survivor, examine_survivor, make_new_cluster
 from quorate.storage.errors import DiskFullError, NoDataError, StorageError
 from quorate.storage.identity import UNNAMED_MACHINE, load_identity
@@ -72,7 +70,6 @@ lack memory or time here.
 
 Nothing was changed."""
 
-_UNFINISHED_COPY = "old.partial"
 _INCOMPLETE = "The new cluster is not complete: start no node, and repeat this with more memory"
 
 
@@ -343,26 +340,10 @@ def _name_calls(data: NodeData, index: int) -> str:
 
 
 def _keep_files(disk: DirectoryDisk) -> Path:
-    """Copies the files durably into a subdirectory, because the parent may be on another disk."""
-    directory = Path(disk.location(""))
-    unfinished = directory / _UNFINISHED_COPY
-    if unfinished.is_symlink():  # `rmtree` leaves it, and the copy would land elsewhere
-        disk.remove(_UNFINISHED_COPY)
-    shutil.rmtree(unfinished, ignore_errors=True)
     try:
-        with DirectoryDisk(unfinished, create=True) as copy:
-            for name in disk.names():
-                if (directory / name).is_file():
-                    with closing(disk.open(name)) as file:
-                        copy_file(file, copy, name)
-            copy.sync_directory()
+        return keep_files(disk)
     except DiskFullError as error:
-        shutil.rmtree(unfinished, ignore_errors=True)
         raise CommandFailure(
-            f"there is no room in {directory} for a copy of its files, and nothing was changed: "
-            "free some space, or move the directory to a larger disk"
+            f"there is no room in {Path(disk.location(''))} for a copy of its files, and nothing "
+            "was changed: free some space, or move the directory to a larger disk"
         ) from error
-    kept = next(name for number in count(1) if (name := f"old-{number}") not in disk.names())
-    disk.rename(_UNFINISHED_COPY, kept)
-    disk.sync_directory()
-    return directory / kept

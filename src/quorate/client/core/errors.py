@@ -162,6 +162,7 @@ _CODES: dict[str, tuple[Meaning, type[ClerkError]]] = {
     "UNBLOCKED": (Meaning.INVALID, CommandError),
     "NOFEED": (Meaning.INVALID, NoSuchFeedError),
     "OOM": (Meaning.INVALID, OutOfMemoryError),
+    "DIVERGED": (Meaning.INVALID, NotExecutedError),
     "NOAUTH": (Meaning.INVALID, AuthenticationError),
     "WRONGPASS": (Meaning.INVALID, AuthenticationError),
     "NOPERM": (Meaning.INVALID, NoPermissionError),

@@ -18,6 +18,7 @@ from quorate.kv.errors import MalformedError
 from quorate.kv.formats.entries import DROPPED_REPLY, OK_REPLY, decode_reply
 from quorate.protocol.overload import OVERLOADED, SLOW_WRITE
 from quorate.protocol.replies import UNDONE
+from quorate.protocol.status import ADOPTION_ADVICE, Quarantine
 from quorate.replica.outcomes import Completed, Report
 from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies
 from quorate.wire.resp_reply import (
@@ -83,6 +84,14 @@ _REFUSALS = {
     Refusal.SUPERSEDED: encode_error("NOTEXECUTED", "a later session of this owner exists"),
     Refusal.POSTPONED: encode_error("NOTEXECUTED", "other writes have used up its entry"),
 }
+
+
+def encode_quarantined(quarantine: Quarantine, *, is_final: bool) -> bytes:
+    """Returns the error of a quarantined node. After a final one, clients try no other node."""
+    if not quarantine.awaits_adoption:
+        return QUARANTINED
+    text = f"this node is quarantined, because {quarantine.cause}: {ADOPTION_ADVICE}"
+    return encode_error("DIVERGED" if is_final else "NOTLEADER", text)
 
 
 def encode_not_leader(leader_address: str | None) -> bytes:

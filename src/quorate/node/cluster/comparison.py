@@ -6,11 +6,17 @@ and entries cause anyway, in the same socket write as those messages.
 
 **Verdicts.** A difference between two nodes opens a *dispute*. Each node decides disputes from the
 reports that it has received directly. A verdict requires a majority of the voters to have the same
-result. Without such a majority, there is no way to know which side is right. All nodes then report
+result. Without such a majority, there is no way to know which side is right. The nodes then report
 the dispute but keep serving, because one differing key must not stop a cluster. The dispute stays
 open, so that a node that comes back can still decide it. The nodes in the majority also send their
 verdict to the outvoted node, which may have lost its results in a restart or may not be able to
 reach all members.
+
+**A class without a majority.** If three or more voters have a result and no majority agrees, the
+class itself is not deterministic, and its nodes would keep giving different answers. So each node
+quarantines itself, and waits until an operator chooses one node's state (`storage.adoption`).
+Reports name the choice from which the sender's state descends. A node that hears of a later choice
+serves nothing, and replaces its state with a snapshot once the leader has the chosen state.
 
 **Rounds.** In a *round*, the nodes compute a digest of their contents at the same log entry. The
 leader starts rounds periodically. The period is measured in cluster time from the last round that
@@ -29,14 +35,14 @@ from quorate.kv.reads import Query
 from quorate.node.cluster.admin_requests import not_leader_error
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
-from quorate.protocol.status import ComparisonStatus, DifferenceStatus
+from quorate.protocol.status import ComparisonStatus, DifferenceStatus, Quarantine
 from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.messages import Number, ReplicaReport
 from quorate.raft.ready import Envelope
 from quorate.replica.checksums import CHECKSUM_BYTES, Window
 from quorate.replica.replica import Replica
 from quorate.replica.rounds import Round, RoundState
-from quorate.storage.identity import Identity
+from quorate.storage.identity import Adoption, Identity
 
 MAX_REPORTED_CHECKSUMS = 4_000
 """With this many checksums, a report is still a small message (`wire.pieces`)."""
@@ -51,6 +57,10 @@ _OVERDUE_PERIODS = 3
 _OVERDUE_DIGESTS = 10
 _OVERDUE_US = 30_000_000
 """A round is overdue after the sum of these three: periods, digest durations, and a fixed time."""
+
+_LEAST_TO_STOP = 3
+"""This many voters must disagree to stop a class. Of two, one may only be a faulty machine."""
+_NO_MAJORITY = "the nodes of its class disagree, and no majority tells which is right"
 
 MAX_DISPUTES = 64
 """Beyond this number, the oldest dispute except the first is dropped."""
@@ -91,6 +101,11 @@ class ComparisonReport(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_quarantined: bool
     verdict: MajorityVerdict | None
     """Set if a majority that includes the sender has outvoted the receiver."""
+    adoption: Adoption | None = None
+    """The choice from which the sender's state descends; None if its release cannot adopt."""
+    awaits_adoption: bool = False
+    offers_state: bool = False
+    """Whether the sender may serve, and has taken a snapshot of its state as the leader."""
 
 
 encode_report = msgspec.msgpack.Encoder().encode
@@ -139,6 +154,15 @@ class _Peer:
         latest = self.report.round
         return latest.digest if latest is not None and latest.index == subject.entry else b""
 
+    def may_report(self, subject: _Subject) -> bool:
+        """Whether the peer has yet to apply the subject's entry, or to finish its digest."""
+        if subject.kind == "replies":
+            return self.checksums.next_index <= subject.entry
+        latest = self.report.round
+        if latest is None or latest.index < subject.entry:
+            return True
+        return latest.index == subject.entry and latest.state is RoundState.COMPUTING
+
     def take_differences(self, own: Window, most: int) -> list[int]:
         """Compares the new entries that both have applied; returns the first `most` that differ."""
         theirs = self.checksums
@@ -166,6 +190,15 @@ class Comparer:
         """This node's first difference from a majority since it started; read-only."""
         self.undecided: DifferenceStatus | None = None
         """The oldest difference that no majority has decided; read-only."""
+        self.reason_to_adopt = ""
+        """Why this node of a class needs an operator's choice of a state, if it does; read-only."""
+        self.is_class_stopped = False
+        """Whether so many voters wait for that choice that the rest is no majority; read-only."""
+        self.offered: Adoption | None = None
+        """A later choice than this node's, whose state the leader can send; read-only."""
+        self._adoption = identity.adoption or Adoption()
+        self._started_at = now
+        self._serving_leader: NodeId | None = None
         self._replica = replica
         self._raft = replica.raft
         self._identity = identity
@@ -191,7 +224,7 @@ class Comparer:
         """Records the cluster's `compare-period-s`."""
         self._set_period_s = period_s
 
-    def advance(self, now: int) -> None:
+    def advance(self, now: int, quarantine: Quarantine | None) -> None:
         """Compares the received reports, and starts a round if one is due."""
         self.due_at = now + REPORT_INTERVAL_US
         self._replica.digester.check_snapshot()
@@ -204,6 +237,8 @@ class Comparer:
         self._disputes.judge(self._raft.configuration, self._quarantined)
         self.verdict = self.verdict or self._disputes.outvoted.get(self._raft.me)
         self.undecided = next(self._disputes.undecided(self._quarantined), None)
+        if self._has_class:
+            self._review_class(now, quarantine)
         period_s = self._present_period_s
         if period_s != self._period_s:
             self._period_s, self._compared_at = period_s, now
@@ -212,12 +247,12 @@ class Comparer:
         if self._peers:
             self._schedule.advance(self._rounds(now), now, period_s=period_s)
 
-    def take_messages(self, now: int, *, is_quarantined: bool) -> list[Envelope]:
+    def take_messages(self, now: int, quarantine: Quarantine | None) -> list[Envelope]:
         """Returns the reports to send after `advance`."""
         messages = []
         for member in self._raft.configuration.members:
             if member.id in self._takes_reports:
-                report = self._report_for(member.id, now, is_quarantined=is_quarantined)
+                report = self._report_for(member.id, now, quarantine)
                 last, sent_at = self._sent.get(member.id, (None, 0))
                 if report != last or now >= sent_at + _REPETITION_US:
                     self._sent[member.id] = report, now
@@ -278,6 +313,8 @@ class Comparer:
             self._disputes.forget(node)
 
     def _take_report(self, node: NodeId, report: ComparisonReport, now: int) -> None:
+        if report.adoption not in {None, self._adoption}:  # one of the states is being replaced
+            report = msgspec.structs.replace(report, checksums=b"", round=None, verdict=None)
         peer = self._peers.get(node)
         if peer is not None and peer.report.data_id != report.data_id:
             self._disputes.forget(node)
@@ -305,7 +342,9 @@ class Comparer:
         if own.index > self._compared_round:
             self._compared_round, self._compared_at = own.index, now
 
-    def _report_for(self, node: NodeId, now: int, *, is_quarantined: bool) -> ComparisonReport:
+    def _report_for(
+        self, node: NodeId, now: int, quarantine: Quarantine | None
+    ) -> ComparisonReport:
         own, peer = self._replica.checksums, self._peers.get(node)
         start, checksums, verdict = 0, b"", None
         wanted = own.first_index or self._replica.state.last_applied + 1
@@ -315,7 +354,7 @@ class Comparer:
                 start = max(peer.report.wanted_index, own.first_index)
                 checksums = own.between(start, start + MAX_REPORTED_CHECKSUMS)
             lost = self._disputes.outvoted.get(node)
-            if lost is not None and self._raft.me in lost.nodes and not is_quarantined:
+            if lost is not None and self._raft.me in lost.nodes and quarantine is None:
                 verdict = MajorityVerdict(peer.report.data_id, lost)
         return ComparisonReport(
             data_id=self._identity.data_id,
@@ -324,9 +363,75 @@ class Comparer:
             checksums=checksums,
             wanted_index=wanted,
             round=self._replica.digester.round,
-            is_quarantined=is_quarantined,
+            is_quarantined=quarantine is not None,
             verdict=verdict,
+            adoption=self._adoption,
+            awaits_adoption=quarantine is not None and quarantine.awaits_adoption,
+            offers_state=quarantine is None and self._has_snapshot_as_leader,
         )
+
+    # ------------------------------------------------------------------ a class without a majority
+
+    @property
+    def _has_snapshot_as_leader(self) -> bool:
+        return self._raft.is_leader and self._raft.snapshot.term == self._raft.current_term
+
+    def _review_class(self, now: int, quarantine: Quarantine | None) -> None:
+        """Sets `reason_to_adopt`, `is_class_stopped` and `offered`, and prepares an offer."""
+        raft, own, configuration = self._raft, self._adoption, self._raft.configuration
+        reports = {node: peer.report for node, peer in self._peers.items()}
+        adoptions = [own, *(each.adoption for each in reports.values() if each.adoption)]
+        if (latest := max(adoptions)) > own:
+            self.reason_to_adopt = f"it has yet to copy the adopted state of node {latest.node}"
+            self.is_class_stopped = False
+            offer = None if raft.leader is None else reports.get(raft.leader)
+            is_offered = offer is not None and offer.offers_state and offer.adoption == latest
+            has_entry = min(raft.commit_index, raft.durable_index) > 0  # see `discard_state`
+            if is_offered and has_entry:
+                self.offered = latest
+            return
+        is_current = raft.is_leader and self._replica.state.last_applied_term == raft.current_term
+        is_taking = self._replica.taker.snapshot_under_way is not None
+        if min(adoptions) < own and is_current and not (self._has_snapshot_as_leader or is_taking):
+            self._replica.taker.want()
+        waiting = {
+            n for n, each in reports.items() if each.awaits_adoption and each.adoption == own
+        }
+        if quarantine is not None and quarantine.awaits_adoption:
+            waiting.add(raft.me)
+        voters = {member.id for member in configuration.voters}
+        self.is_class_stopped = bool(waiting) and len(voters - waiting) < configuration.majority
+        if not waiting:  # from then on, each leader hands over when it stops
+            self._serving_leader = raft.leader or self._serving_leader
+        # A node of an earlier release would neither stop nor adopt a state.
+        if quarantine is None and all(each.adoption for each in reports.values()):
+            if subject := self._find_hopeless(now, voters, waiting):
+                leader = f"; node {self._serving_leader} led" if self._serving_leader else ""
+                where = f"{subject.kind} differ at index {subject.entry}{leader}"
+                self.reason_to_adopt = f"{_NO_MAJORITY} ({where})"
+            elif self.is_class_stopped:
+                self.reason_to_adopt = _NO_MAJORITY
+
+    def _find_hopeless(
+        self, now: int, voters: set[NodeId], waiting: set[NodeId]
+    ) -> _Subject | None:
+        """Returns a dispute of three or more voters that no running voter can still decide.
+
+        The voters that are `waiting` for an adoption count as differing from all others.
+        """
+        is_starting = now - self._started_at < _SILENCE_US
+        ignored = {*self._quarantined, *self._disputes.outvoted, *self._peers.keys() - voters}
+        for subject, results, _ in self._disputes.unsettled(ignored - waiting):
+            votes = [results[node] for node in voters & results.keys()]
+            missing = voters - results.keys() - waiting
+            expected = sum(
+                is_starting if peer is None else peer.is_heard(now) and peer.may_report(subject)
+                for peer in map(self._peers.get, missing)
+            )
+            most = max(map(votes.count, votes), default=0) + expected
+            if len(voters - missing) >= _LEAST_TO_STOP and most < self._raft.configuration.majority:
+                return subject
+        return None
 
 
 class _Disputes:
@@ -382,16 +487,23 @@ class _Disputes:
 
     def undecided(self, quarantined: Collection[NodeId]) -> Iterator[DifferenceStatus]:
         """Yields the differences from nodes that still serve, oldest first."""
+        for subject, _, nodes in self.unsettled(quarantined):
+            yield DifferenceStatus(*subject, tuple(sorted(nodes)))
+
+    def unsettled(
+        self, ignored: Collection[NodeId]
+    ) -> Iterator[tuple[_Subject, dict[NodeId, bytes], list[NodeId]]]:
+        """Yields each dispute with its results, and the nodes that still differ from this one."""
         for subject, results in self._results.items():
             nodes = [
                 node
                 for node, result in results.items()
                 if result != results[self._me]
-                and node not in quarantined
+                and node not in ignored
                 and self._agreed_index.get(node, 0) < subject.entry
             ]
             if nodes:
-                yield DifferenceStatus(*subject, tuple(sorted(nodes)))
+                yield subject, results, nodes
 
 
 def _majority(results: dict[NodeId, bytes], configuration: Configuration) -> tuple[NodeId, ...]:

@@ -20,7 +20,8 @@ _START_VOTERS = "start the voters that are down (if they are lost, see `quorate 
     "replica-quarantined",
     "critical",
     cause="the node's replies or contents differ from those of a majority, so it serves no data",
-    action=f"{_FIND_CAUSE}, then run `quorate member heal ID`",
+    action=f"{_FIND_CAUSE}, then run `quorate member heal ID`; if all nodes of a class are "
+    "quarantined, run `quorate adopt`",
     prevents_serving=True,
     prevents_failover=True,
 )
@@ -29,6 +30,8 @@ def _replica_quarantined(status: NodeStatus) -> Iterator[Occurrence]:
         return
     search = _FIND_CAUSE if status.machine is None else _FIND_COMMAND
     action = f"{search}, then run `quorate member heal {status.id}`"
+    if status.quarantine.awaits_adoption:
+        action = f"{_FIND_COMMAND}, then choose one node's state with `quorate adopt`"
     lacks_member = any(member.is_in_touch is False for member in status.members)
     if lacks_member and status.commit_index < status.last_index:  # it leads, and cannot hand over
         action = f"it sends no snapshot to a voter that is behind, so {_START_VOTERS}; {action}"
@@ -46,7 +49,7 @@ def _replica_quarantined(status: NodeStatus) -> Iterator[Occurrence]:
 def _replicas_differ(status: NodeStatus) -> Iterator[Occurrence]:
     comparison = status.comparison
     if comparison is not None and comparison.undecided is not None and status.quarantine is None:
-        action = f"{_FIND_COMMAND}, then run `quorate member heal ID` for all nodes but one"
+        action = f"{_FIND_COMMAND}, then choose one node's state with `quorate adopt`"
         yield Occurrence(
             f"{comparison.undecided}, and no majority tells which side is right",
             action="" if status.machine is None else action,

@@ -9,7 +9,7 @@ _NOT_REMOVED = "not now: this node has not learned that it was removed from the 
 
 
 class ServingState:
-    """What keeps one node from serving. Only `node.serving` sets the attributes."""
+    """What keeps one node from serving. Only the node's parts set the attributes."""
 
     def __init__(self, data_id: str) -> None:
         self.quarantine: Quarantine | None = None

@@ -64,12 +64,17 @@ class ClusterUpkeep(NodePart):
             self._compare_clocks(now)  # the set of voters may have changed
 
     def _compare_replicas(self, now: int) -> list[Envelope]:
-        """Quarantines this node if it differs from a majority; returns its reports."""
+        """Quarantines this node if its state cannot be trusted; returns its reports."""
         comparer, serving = self._comparer, self.parts.get(Serving)
-        comparer.advance(now)
+        state = serving.state
+        comparer.advance(now, state.quarantine)
         if comparer.verdict is not None:
             serving.quarantine(str(comparer.verdict), now)
-        return comparer.take_messages(now, is_quarantined=serving.state.quarantine is not None)
+        elif comparer.reason_to_adopt:
+            serving.quarantine(comparer.reason_to_adopt, now, awaits_adoption=True)
+        serving.is_class_stopped = comparer.is_class_stopped
+        state.is_healing_requested |= comparer.offered is not None
+        return comparer.take_messages(now, state.quarantine)
 
     def _compare_clocks(self, now: int) -> None:
         self._compared = self._raft.configuration

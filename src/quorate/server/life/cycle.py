@@ -2,8 +2,8 @@
 
 In one *run*, the node listens on its ports, opens the data directory, bootstraps or joins the
 cluster if the directory is empty, serves, and stops. Another run follows immediately if the node
-must restart without data. That happens when an operator heals it (`healing`), or when the cluster
-that it meant to bootstrap already exists (`rejoining`).
+must restart without data. That happens when it is healed or adopts a state (`healing`), or when the
+cluster that it meant to bootstrap already exists (`rejoining`).
 
 This module changes no process-wide state. Signals, resource limits, the garbage collector, the
 event loop's exception handler and the logging setup are left to the `NodeHost`.
@@ -131,6 +131,9 @@ class LifeCycle:
         except healing.HealingRequestedError as request:
             if self.stop.is_signalled:
                 return None
+            if request.adoption is not None:
+                healing.begin_adopting(config, environment, request.adoption)
+                return config
             healing.begin_again(config, environment)
             settings = msgspec.structs.replace(config.settings, resets_admin=False)
             return msgspec.structs.replace(config.joining(request.servers), settings=settings)

@@ -6,25 +6,34 @@ same process, so healing needs no supervisor and no login.
 The subdirectory has a temporary name until the move is complete, so the next start can finish the
 move after a crash. The quarantine marker is moved last. While it is in place, the files next to it
 are known to be the old ones.
+
+A node that adopts another node's state (`storage.adoption`) restarts in the same way, but remains a
+member. So it copies its files, and keeps its identity and its log.
 """
 
 import logging
 import secrets
+import shutil
+from contextlib import closing
 from itertools import count
 from pathlib import Path
 
 from quorate.archive.memory import FILE_NAME as ARCHIVE_MEMORY_NAME
 from quorate.protocol.status import Quarantine
+from quorate.restore.new_cluster import copy_file
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.server.config import ServerConfig, ServerEnvironment
+from quorate.storage.adoption import discard_state
 from quorate.storage.disk import Disk
-from quorate.storage.identity import Identity, has_identity, load_identity, save_identity
+from quorate.storage.errors import DiskFullError
+from quorate.storage.identity import Adoption, Identity, has_identity, load_identity, save_identity
 from quorate.storage.quarantine import FILE_NAME as MARK_NAME
 from quorate.storage.quarantine import save_quarantine
 from quorate.storage.users_file import FILE_NAME as USERS_NAME
 from quorate.storage.wal import WriteAheadLog
 
 _UNFINISHED = "old.moving"
+_UNFINISHED_COPY = "old.partial"
 
 
 log = logging.getLogger("quorate")
@@ -33,10 +42,12 @@ log = logging.getLogger("quorate")
 class HealingRequestedError(Exception):
     """The node has stopped in order to restart without data."""
 
-    def __init__(self, servers: tuple[str, ...]) -> None:
+    def __init__(self, servers: tuple[str, ...], adoption: Adoption | None) -> None:
         super().__init__()
         self.servers = servers
         """The client addresses of the other members."""
+        self.adoption = adoption
+        """Set if the node discards only its state, in favour of this choice."""
 
 
 def begin_again(config: ServerConfig, environment: ServerEnvironment) -> None:
@@ -44,6 +55,15 @@ def begin_again(config: ServerConfig, environment: ServerEnvironment) -> None:
     with environment.open_disk(config.data_dir, create=False) as disk:
         kept = _set_aside(disk, segment_size=config.segment_size)
     log.warning("node %d is restarting without data; its old files are in %s", config.node, kept)
+
+
+def begin_adopting(config: ServerConfig, environment: ServerEnvironment, choice: Adoption) -> None:
+    """Keeps a copy of the node's files, and makes its next run ask the leader for a snapshot."""
+    with environment.open_disk(config.data_dir, create=False) as disk:
+        kept = keep_files(disk)
+        discard_state(disk, choice, segment_size=config.segment_size)
+    line = "node %d is adopting the state of node %d; its old files are in %s"
+    log.warning(line, config.node, choice.node, kept)
 
 
 def is_unfinished(data_dir: str) -> bool:
@@ -69,8 +89,33 @@ def _set_aside(disk: Disk, *, segment_size: int) -> str:
         if not has_identity(disk):
             WriteAheadLog.create(disk, segment_size=segment_size)
             save_identity(disk, _successor_of(load_identity(old)))
+    return _name_kept(disk, _UNFINISHED)
+
+
+def keep_files(disk: Disk) -> Path:
+    """Copies the files durably into a subdirectory, because the parent may be on another disk."""
+    directory = Path(disk.location(""))
+    unfinished = directory / _UNFINISHED_COPY
+    if unfinished.is_symlink():  # `rmtree` leaves it, and the copy would land elsewhere
+        disk.remove(_UNFINISHED_COPY)
+    shutil.rmtree(unfinished, ignore_errors=True)
+    try:
+        with DirectoryDisk(unfinished, create=True) as copy:
+            for name in disk.names():
+                if (directory / name).is_file():
+                    with closing(disk.open(name)) as file:
+                        copy_file(file, copy, name)
+            copy.sync_directory()
+    except DiskFullError:
+        shutil.rmtree(unfinished, ignore_errors=True)
+        raise
+    return Path(_name_kept(disk, _UNFINISHED_COPY))
+
+
+def _name_kept(disk: Disk, unfinished: str) -> str:
+    """Gives a complete subdirectory of old files its final name. Returns the path."""
     kept = next(name for number in count(1) if (name := f"old-{number}") not in disk.names())
-    disk.rename(_UNFINISHED, kept)
+    disk.rename(unfinished, kept)
     disk.sync_directory()
     return disk.location(kept)
 

@@ -115,7 +115,7 @@ class RunningNode:
                 save_users=store.remember_users,
                 save_quarantine=store.mark_quarantined,
                 save_failure=store.remember_failure,
-                on_healing=lambda: on_failure(HealingRequestedError(self.other_servers())),
+                on_healing=self._restart_without_data,
                 tls=tls,
             )
             self._threads = threads.pop_all()
@@ -151,6 +151,9 @@ class RunningNode:
         """Returns the client addresses of the other members."""
         others = (m for m in self.node.raft.configuration.members if m.id != self.config.node)
         return tuple(member.client_address for member in others if member.client_address)
+
+    def _restart_without_data(self) -> None:
+        self._on_failure(HealingRequestedError(self.other_servers(), self.node.comparer.offered))
 
     def _fail(self, error: BaseException) -> None:
         self.driver.stop()
