@@ -52,6 +52,9 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
     compare_period_s: int = 3600
     preference_wait_us: int = 30_000_000
 
+    def __repr__(self) -> str:
+        return repr_without(self, "admin_password")
+
     @property
     def sentinel_names(self) -> list[bytes]:
         return service_names(self.sentinel_name)
@@ -63,3 +66,10 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
         Every command gets its full timeout, and leadership is handed over before and after that.
         """
         return (self.limits.command_timeout_us + 2 * self.raft.election_timeout_us) / 1e6
+
+
+def repr_without(struct: msgspec.Struct, secret: str) -> str:
+    """Returns a `repr` that omits a field, because error trackers record local variables."""
+    fields = msgspec.structs.asdict(struct)
+    shown = ", ".join(f"{name}={value!r}" for name, value in fields.items() if name != secret)
+    return f"{type(struct).__name__}({shown})"

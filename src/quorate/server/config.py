@@ -9,7 +9,7 @@ import msgspec
 
 from quorate.archive.object_store import ObjectStore
 from quorate.client.connection.access import Access
-from quorate.node.settings import NodeSettings
+from quorate.node.settings import NodeSettings, repr_without
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.settings import NEVER
 from quorate.runtime.files.disk import DirectoryDisk
@@ -106,6 +106,9 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the node runs in an application. Advice then names keyword arguments, not flags."""
     call_passwords: tuple[bytes, ...] = ()
     """The passwords of clients that may only call an embedded node's class."""
+
+    def __repr__(self) -> str:
+        return repr_without(self, "call_passwords")
 
     @property
     def may_create(self) -> bool:

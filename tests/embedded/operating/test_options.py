@@ -69,3 +69,10 @@ def test_a_node_may_listen_on_loopback_behind_a_tunnel():
 @pytest.mark.parametrize("options", [PUBLIC, EXPOSED])
 def test_an_open_port_has_to_be_asked_for(options):
     assert "reachable from other machines" in embedded_config(**options, insecure=True).exposure
+
+
+def test_the_configuration_shows_no_password():
+    passwords = {"admin_password": "sesame 1", "call_password": "sesame 2"}
+    shown = repr(embedded_config(**CALLED | passwords))
+    assert "127.0.0.1:7601" in shown
+    assert "sesame" not in shown
