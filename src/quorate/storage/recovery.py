@@ -97,11 +97,6 @@ def recover_log(disk: Disk) -> RecoveredLog:
         last = segment
     assert last is not None, "there is at least one segment"
     assert replay is not None
-    if replay.missing is not None:
-        location = disk.location(segment_name(numbers[0] - 1))
-        raise CorruptionError(
-            location, 0, f"this segment of the log is missing; {replay.missing} are lost"
-        )
     for marker, number in markers(disk).items():
         if number > last.number:
             raise CorruptionError(
@@ -110,6 +105,11 @@ def recover_log(disk: Disk) -> RecoveredLog:
                 "this segment, the end of the log, is missing or empty (only if no other node has "
                 f"the data, remove {disk.location(marker)} to continue without it)",
             )
+    if replay.missing is not None:
+        location = disk.location(segment_name(numbers[0] - 1))
+        raise CorruptionError(
+            location, 0, f"this segment of the log is missing; {replay.missing} are lost"
+        )
     tail = last.scan.tail
     return RecoveredLog(
         contents=replay.contents,
