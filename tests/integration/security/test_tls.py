@@ -6,15 +6,16 @@ import random
 import signal
 import socket
 import ssl
+from http.client import HTTPSConnection
 
 import pytest
 from tests.support.cluster import Connection
-from tests.support.eventually import eventually
+from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 
 from quorate.client.connection.access import Access, client_context
 from quorate.client.connection.ask import parse_status
-from quorate.runtime.net.local_ports import LOOPBACK
+from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
 from quorate.wire.resp_client import encode_command
 
@@ -129,6 +130,30 @@ def test_certificates_of_clients(machines, tmp_path):
     eventually(lambda: "reloaded the TLS" in node.log, "the revocation is read")
     with connect(node) as client, pytest.raises(ssl.SSLError, match="certificate revoked"):
         client.call(b"PING")
+
+
+def test_revocation_disconnects_only_the_clients_with_that_certificate(machines, tmp_path):
+    """Whoever had connected with a stolen key stayed connected."""
+    authority = CertificateAuthority.create(tmp_path / "certs")
+    (web_port,) = free_ports(1)
+    options = "--tls-auth-clients", f"--listen-http={LOOPBACK}:{web_port}"
+    (node,) = found(machines, authority, 1, *options)
+    files = authority.issue("stolen")
+    tls = client_context(authority.ca, files.cert, files.key)
+    browser = HTTPSConnection(LOOPBACK, web_port, context=tls, timeout=HANG_S)
+    with connect(node, tls) as stolen, connect(node) as other, contextlib.closing(browser):
+        assert stolen.call(b"PING") == other.call(b"PING") == b"PONG"
+        browser.request("GET", "/livez")
+        assert browser.getresponse().read()
+        authority.revoke("stolen")
+        eventually(lambda: "reloaded the TLS" in node.log, "the revocation is read")
+        assert other.call(b"PING") == b"PONG"
+        with contextlib.suppress(ConnectionError, ssl.SSLError):
+            stolen.send(encode_command(b"PING"))
+            assert stolen.replies(1) == []
+        with contextlib.suppress(ConnectionError, ssl.SSLError):
+            browser.request("GET", "/livez")
+            pytest.fail(f"answered with {browser.getresponse().status}")
 
 
 def test_a_node_without_tls_ends_a_handshake_at_once(machines, authority):

@@ -64,6 +64,7 @@ class Handshakes:
         limit: the maximum number of pending connections, and of handshakes that have begun.
         spare_places: returns how many more connections may wait for their handshake to begin,
             because the port has fewer established connections than it allows.
+        on_established: sees each TLS connection before its successor does, and may end it.
     """
 
     def __init__(
@@ -75,9 +76,11 @@ class Handshakes:
         limit: int,
         log: ConnectionLog,
         spare_places: Callable[[], int] = lambda: 0,
+        on_established: Callable[[asyncio.Transport, TlsSession], None] = lambda *_: None,
     ) -> None:
         self.context = context
         self.successor = successor
+        self.on_established = on_established
         self.plain_refusal = plain_refusal
         self.refusals = log
         self.buffer = memoryview(bytearray(RECORD_BYTES))
@@ -268,6 +271,7 @@ class _Handshake(asyncio.BufferedProtocol):
         acknowledge_now(self._transport.get_extra_info("socket"))
         self._transport.write(self._session.take_output())
         if self._session.is_established:
+            self._owner.on_established(self._transport, self._session)
             self._hand_over()
         else:
             self._transport.resume_reading()

@@ -6,6 +6,7 @@ import logging
 import ssl
 from collections.abc import Callable
 from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
 
 from quorate.node.findings.files import format_end
 from quorate.protocol.addresses import parse_address
@@ -13,9 +14,9 @@ from quorate.protocol.status import CertificateStatus
 from quorate.runtime.background import in_background, report_failure
 from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.secret_files import SecretFileError, read_secret_file
-from quorate.runtime.tls.session import is_from_node
+from quorate.runtime.tls.session import TlsSession, is_from_node
 from quorate.runtime.tls_settings import CertificateError, TlsSettings
-from quorate.wire.peer_certificate import Certificate, why_unproven
+from quorate.wire.peer_certificate import Certificate, Serial, why_unproven
 
 if TYPE_CHECKING:
     from quorate.runtime.tls.contexts import TlsContexts
@@ -45,6 +46,7 @@ class NodeTls:
         """Why the files now on disk cannot be used; empty if they can."""
         self._is_reload_due = asyncio.Event()
         self._next_warning_ms = 0
+        self._clients: WeakKeyDictionary[asyncio.Transport, Serial | None] = WeakKeyDictionary()
         self._watching: asyncio.Task[None] | None = None
 
     @property
@@ -59,6 +61,16 @@ class NodeTls:
         if is_node is None:
             return None
         return contexts.from_nodes if is_node else contexts.from_clients
+
+    def end_when_revoked(self, transport: asyncio.Transport, session: TlsSession) -> None:
+        """Ends a client's connection as soon as the certificate that it has shown is revoked."""
+        if session.has_certificate:
+            self._clients[transport] = session.certificate().serial
+            self._end_if_revoked(transport)  # the handshake may have begun before a reload
+
+    def _end_if_revoked(self, transport: asyncio.Transport) -> None:
+        if self._clients[transport] in self.contexts.revoked and not transport.is_closing():
+            transport.abort()
 
     def to_peers(self) -> ssl.SSLContext | None:
         """Returns the context for a link to another node; None for plain text."""
@@ -123,6 +135,8 @@ class NodeTls:
             return False
         self.contexts = await in_background(self._load)
         self._contents, self._next_warning_ms = contents, 0
+        for transport in [*self._clients]:
+            self._end_if_revoked(transport)
         validities = [
             f"{status.file} is valid until {format_end(status)}"
             for status in self.contexts.statuses
