@@ -34,6 +34,13 @@ async def async_log_in(connection):
     await connection.on_connect()
 
 
+def hook_with_provider():
+    """A `RESET` after the hook would send the write to database 0."""
+    options = {"host": server, "db": 3, "credential_provider": provider}
+    quorate.Redis(**options, redis_connect_func=log_in).set("hooked", "v")
+    assert quorate.Redis(**options).get("hooked") == b"v"
+
+
 def broker():
     with celery.Celery(broker=url).connection() as connection:
         connection.transport.create_channel(connection.transport).client.get("k")
@@ -53,6 +60,7 @@ CLIENTS = {
     "provider": lambda: quorate.Redis(host=server, credential_provider=provider).get("k"),
     "subscriber": lambda: quorate.Redis(host=server, password=password).pubsub().subscribe("news"),
     "hook": lambda: quorate.Redis(server, password=password, redis_connect_func=log_in).get("k"),
+    "hook with provider": hook_with_provider,
     "asyncio": lambda: asyncio.run(async_redis()),
     "asyncio hook": lambda: asyncio.run(async_redis(redis_connect_func=async_log_in)),
     "Celery's broker": broker,

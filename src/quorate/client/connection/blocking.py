@@ -40,6 +40,8 @@ class BlockingConnection:
         server: `HOST:PORT`.
         tls: None for plain text.
         parser: replaces the default parser, to get other types for status and error replies.
+        may_log_in: whether the caller has checked that the server accepts this kind of connection.
+            Then no `RESET` precedes a login, so the connection keeps the state that it has.
 
     Attributes:
         timeout_s: how long the server may stay silent while a method blocks; None for no limit.
@@ -52,6 +54,8 @@ class BlockingConnection:
         server: str,
         tls: ssl.SSLContext | None,
         parser: ParserOfReplies | None = None,
+        *,
+        may_log_in: bool = False,
     ) -> None:
         self.timeout_s: float | None = None
         self._socket = connected
@@ -61,7 +65,7 @@ class BlockingConnection:
             if not connected.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE):
                 keep_alive(connected)
         is_private = connected.family == socket.AF_UNIX or isinstance(connected, ssl.SSLSocket)
-        self._encryption = Encryption(server, tls, is_private=is_private)
+        self._encryption = Encryption(server, tls, may_log_in=may_log_in or is_private)
         self._is_encrypted = tls is not None
         self._is_direct = self._encryption.changes_nothing
         """Whether the bytes bypass `_encryption`, for speed."""

@@ -47,18 +47,18 @@ class Encryption:
     Args:
         server: `HOST:PORT`. The server's certificate must name the host.
         tls: None for plain text.
-        is_private: whether the socket is protected already, so that it needs no `RESET`.
+        may_log_in: whether the socket is protected or checked already, so it needs no `RESET`.
     """
 
     def __init__(
-        self, server: str, tls: ssl.SSLContext | None, *, is_private: bool = False
+        self, server: str, tls: ssl.SSLContext | None, *, may_log_in: bool = False
     ) -> None:
         self._session = (
             None if tls is None else TlsSession(tls, parse_address(server).certified_name)
         )
         self._unsent = b""
-        is_private = is_private or is_loopback(server)
-        self._plain_text = _PlainText.ALLOWED if is_private else _PlainText.UNKNOWN
+        may_log_in = may_log_in or is_loopback(server)
+        self._plain_text = _PlainText.ALLOWED if may_log_in else _PlainText.UNKNOWN
         self._first_reply = b""
 
     @property

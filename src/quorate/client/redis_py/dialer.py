@@ -58,6 +58,8 @@ class RedisPyDialer(Dialer):
             plain.connect()  # type: ignore[no-untyped-call]
             connected = vars(plain)["_sock"]
             vars(plain)["_sock"] = None
+            used = BlockingConnection(connected, server, tls, self._new_parser(), may_log_in=True)
+            return Dialed(used, login)
         return Dialed(BlockingConnection(connected, server, tls, self._new_parser()), login)
 
     async def dial(self, server: str) -> Dialed:
