@@ -102,6 +102,7 @@ READABLE = {
     "tar with paths that lead out": tar(NODE, "../../"),
     "node with compressed files": each_gzipped(NODE),
     "node with a compressed log": NODE | {"0000000001.wal": gzip.compress(NODE["0000000001.wal"])},
+    "node with compressed files and its lock": each_gzipped(NODE) | {".lock": b""},
     "tar of compressed files": tar(each_gzipped(NODE)),
 }
 

@@ -186,7 +186,7 @@ class DirectoryDisk:
                 with contextlib.suppress(FileExistsError):
                     return create_file(path, os.O_RDWR)
             with contextlib.suppress(FileNotFoundError):
-                return os.open(path, self._open_flags | os.O_NOFOLLOW)
+                return os.open(path, os.O_RDONLY if is_read_only else os.O_RDWR | os.O_NOFOLLOW)
         return None
 
     def _lock(self, descriptor: int, kind: int) -> None:
