@@ -43,3 +43,29 @@ def test_command_with_a_password_has_a_rule_that_hides_it(name):
     """Inside a batch, everything after the name of such a command is hidden."""
     batch = [b"QUORATE.BATCH", b"1", b"1", b"1", b"2", name, b"secret"]
     assert b"secret" not in shown_arguments(batch)
+
+
+@pytest.mark.parametrize("inner", ["auth secret", "HELLO 3 AUTH u secret", "ACL SETUSER u >secret"])
+@pytest.mark.parametrize(
+    "outer",
+    [
+        "ACL DRYRUN u",
+        "COMMAND GETKEYS",
+        "COMMAND GETKEYSANDFLAGS",
+        "QUORATE.READ",
+        "QUORATE.ASK id",
+        "QUORATE.AWAIT 0 2000",
+        "QUORATE.EXEC 0 2",
+        "QUORATE.BATCH 1 1 1 4 command getkeys",
+    ],
+)
+def test_password_of_a_command_inside_another_is_hidden(outer, inner):
+    assert b"secret" not in b" ".join(shown_arguments(f"{outer} {inner}".encode().split()))
+
+
+@pytest.mark.parametrize(
+    "call", ["HSET auth hello 1", "QUORATE.BATCH 1 1 1 3 SET config hello 2 GET k", "ACL CAT read"]
+)
+def test_keys_and_values_that_look_like_such_commands_are_shown(call):
+    words = call.encode().split()
+    assert shown_arguments(words) == tuple(words)

@@ -5,8 +5,11 @@ from typing import Final
 SLOW_LOG_WORDS: Final = 32
 SLOW_LOG_WORD_BYTES: Final = 128
 _REDACTED: Final = b"(redacted)"
-_WITH_SECRETS: Final = frozenset({b"ACL", b"AUTH", b"CONFIG", b"HELLO"})
-_LONGEST_WITH_SECRETS: Final = 6
+_WITH_SECRETS: Final = frozenset({b"ACL", b"AUTH", b"COMMAND", b"CONFIG", b"HELLO"})
+_LONGEST_WITH_SECRETS: Final = 7
+_WITH_COMMANDS: Final = (b"ACL", b"COMMAND", b"QUORATE.")
+"""The prefixes of the commands whose arguments may contain another command."""
+_COMMAND_LISTS: Final = frozenset({b"QUORATE.BATCH", b"QUORATE.EXEC"})
 
 
 def shown_arguments(
@@ -15,9 +18,7 @@ def shown_arguments(
     """Returns the arguments to show. The command name must be in uppercase."""
     count = len(arguments) if len(arguments) <= most_words else most_words - 1
     has_secrets = arguments[0] in _WITH_SECRETS
-    hidden_from = (
-        _first_hidden_in_batch(arguments, count) if arguments[0] == b"QUORATE.BATCH" else count
-    )
+    hidden_from = _first_hidden_inside(arguments, count)
     shown: list[bytes] = []
     for position in range(count):
         word = arguments[position]
@@ -43,17 +44,20 @@ def is_shortened(arguments: list[bytes]) -> bool:
     return False
 
 
-def _first_hidden_in_batch(arguments: list[bytes], count: int) -> int:
-    """Returns the position after the name of the first command that may contain a password.
+def _first_hidden_inside(arguments: list[bytes], count: int) -> int:
+    """Returns the position after the name of the first inner command that may contain a password.
 
-    A batch is accepted even if some of its calls are rejected. Each command name follows a word
-    count, also inside `QUORATE.EXEC`. A key or value that matches by accident only causes more
-    arguments to be hidden.
+    Calls such as `ACL DRYRUN` and `QUORATE.BATCH` contain other commands, and are shown even if
+    those are rejected. In a list of commands, only a word that follows a word count is a name. A
+    key or value that matches by accident only causes more arguments to be hidden.
     """
+    name = arguments[0]
+    if not name.startswith(_WITH_COMMANDS):
+        return count
     for position in range(1, count):
         word = arguments[position]
-        is_short = len(word) <= _LONGEST_WITH_SECRETS
-        if is_short and word.upper() in _WITH_SECRETS and arguments[position - 1].isdigit():
+        is_name = name not in _COMMAND_LISTS or arguments[position - 1].isdigit()
+        if is_name and len(word) <= _LONGEST_WITH_SECRETS and word.upper() in _WITH_SECRETS:
             return position + 1
     return count
 
@@ -66,4 +70,4 @@ def _is_secret(arguments: list[bytes], position: int) -> bool:
         return arguments[1].upper() == b"SET" and before in {b"MASTERAUTH", b"REQUIREPASS"}
     if name == b"HELLO":
         return position > 1 and b"AUTH" in {before, arguments[position - 2].upper()}
-    return True
+    return name == b"AUTH"
