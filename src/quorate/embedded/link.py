@@ -394,8 +394,9 @@ def _why_calls_wait(node: Node) -> str:
         if not link.is_up
     )
     if status.leader is None:
+        needed = "a majority of" if status.last_index else "all"
         return (
-            f"node {status.id} knows no leader; an election needs a majority of members to run and "
+            f"node {status.id} knows no leader; an election needs {needed} members to run and "
             f"to reach each other{unreachable}"
         )
     if status.machine is not None and (place := status.machine.failed_at):

@@ -118,6 +118,11 @@ def test_a_node_that_sheds_its_clients_has_one_finding():
     assert findings_of(shedding_follower()) == (), "its leader may be just back"
 
 
+def test_a_node_without_a_leader_says_that_a_new_cluster_needs_all_members():
+    (finding,) = findings_of(shedding_follower(leader=None, last_index=0))
+    assert "all if the cluster is new" in finding.action
+
+
 @pytest.mark.parametrize("changes", [{"is_replaying": True}, {"last_applied": 0}, {"members": ()}])
 def test_a_node_that_catches_up_is_a_finding_only_if_that_does_not_end(changes):
     assert lasting(shedding_follower(**changes)) == []

@@ -72,8 +72,8 @@ def _misses_leader(status: NodeStatus) -> bool:
     "no-leader",
     "critical",
     cause="the node knows no leader",
-    action="start a majority of the voters, and make sure that they can reach each other's peer "
-    "addresses; `quorate explain` lists the missing voters",
+    action="start a majority of the voters, or all if the cluster is new, and make sure that they "
+    "can reach each other's peer addresses; `quorate explain` lists the missing voters",
     delay_s=RESTART_S,
     is_evident=True,
     prevents_serving=True,
