@@ -99,3 +99,9 @@ def test_commands_of_others_are_shown_only_to_readers_of_all_keys(rule, may_read
     shown = str(tenant("SLOWLOG GET"))
     assert ("SET" in shown, "secret" in shown) == (True, may_read)
     assert tenant("MONITOR") == [b"OK" if may_read else "NOPERM"]
+
+
+def test_dry_run_knows_the_feeds():
+    admin, _ = tenant_of("~*:t1")
+    admin("QUORATE.FEED ADD quorate:feed:later:t1 order: 10")
+    assert "no permissions" in str(admin("ACL DRYRUN t1 XRANGE quorate:feed:later:t1 - +"))

@@ -264,6 +264,13 @@ class Authorizer(NodePart):
         if denial is not None:
             raise self._record_denial(denial, connection, now)
 
+    def check_user(self, user: User, command: Definition, arguments: Arguments) -> None:
+        """Raises `DeniedError` unless a user may make a call, given the feeds on this node."""
+        machine = self.parts.replica.state.machine
+        if isinstance(machine, KeyValueMachine):
+            self._parser.feeds = machine.feeds
+        check_call(user, command, arguments, self._parser)
+
     def may_monitor(self, connection: Connection) -> bool:
         """Whether the known users allow a client to use `MONITOR`."""
         return self._denial(connection, self._parser.commands[b"MONITOR"], [b"MONITOR"]) is None
@@ -287,10 +294,7 @@ class Authorizer(NodePart):
             if user.id not in users.unrestricted or (
                 command.channel_right and user.id in users.limited_in_channels
             ):
-                machine = self.parts.replica.state.machine
-                if isinstance(machine, KeyValueMachine):
-                    self._parser.feeds = machine.feeds
-                check_call(user, command, arguments, self._parser)
+                self.check_user(user, command, arguments)
         except (NoLoginError, DeniedError) as denial:
             return denial
         return None

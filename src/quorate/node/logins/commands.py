@@ -22,8 +22,9 @@ from quorate.node.calls.requests import Write
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.node.connections.description import connection_name
 from quorate.node.connections.input import Wait, WaitReason
+from quorate.node.logins.authorizer import Authorizer
 from quorate.node.logins.logins import MAX_LOGIN_BYTES, Logins
-from quorate.node.logins.permissions import check_call, check_name, unknown_subcommand
+from quorate.node.logins.permissions import check_name, unknown_subcommand
 from quorate.node.monitoring.info import redis_version
 from quorate.node.monitoring.overview import Overview
 from quorate.node.requests.node_command import (
@@ -224,7 +225,7 @@ def dryrun(context: NodeContext, name: bytes, given: bytes, *arguments: bytes) -
         raise RefusedError(f"Command '{printable(given)}' not found")
     command.syntax.check_length(call)
     try:
-        check_call(user, command, call, context.parser)
+        context.part(Authorizer).check_user(user, command, call)
     except DeniedError as denial:
         if denial.key is None:
             return denial.text
