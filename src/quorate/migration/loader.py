@@ -4,7 +4,7 @@
 turns key records into commands and sends them in batches.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -20,7 +20,7 @@ from quorate.migration.reports import (
 )
 from quorate.migration.target import Sizes, Target, check_fatal
 from quorate.runtime.files.directories import temporary_directory
-from quorate.transfer.rdb import MODULE_DATA
+from quorate.transfer.rdb import DEDUPLICATION, MODULE_DATA
 from quorate.transfer.records import KeyRecord, LibraryRecord, Record, ScriptRecord
 from quorate.transfer.translation import (
     Key,
@@ -115,11 +115,17 @@ class ImportContext:
                 "--replace to replace keys with the same names and keep the others"
             )
 
-    def warn_of_module_data(self, auxiliary: dict[bytes, bytes]) -> None:
+    def warn_of_skipped(self, auxiliary: Container[bytes]) -> None:
+        """Warns of state besides the keys' values, which the readers mark in auxiliary fields."""
         if MODULE_DATA in auxiliary:
             self.console.warn(
                 "the source's modules have saved data besides their keys, such as search indexes, "
                 "which is not imported"
+            )
+        if DEDUPLICATION in auxiliary:
+            self.console.warn(
+                "the source's producers use XADD with IDMP or IDMPAUTO, which Quorate does not "
+                "have: the entries are imported, but not the ids that prevent duplicates"
             )
 
     def load_code(self, record: LibraryRecord | ScriptRecord) -> bytes | None:

@@ -64,6 +64,8 @@ class Scanner:
     """
 
     def __init__(self, stream: ByteStream, max_string_bytes: int = MAX_STRING_BYTES) -> None:
+        self.skipped_producers = 0
+        """How many producers' states of `XADD ... IDMP` were skipped in streams."""
         self._read = stream.read
         self._max_string_bytes = max_string_bytes
         self._checksum = 0

@@ -195,6 +195,7 @@ def _skip_producers(scanner: Scanner) -> None:
     """Skips the producer state of `XADD ... IDMP`."""
     scanner.skip_lengths(2)
     for _ in range(scanner.length()):
+        scanner.skipped_producers += 1
         scanner.skip_string()
         for _ in range(scanner.length()):
             scanner.skip_string()

@@ -35,6 +35,8 @@ MAX_AUXILIARY_BYTES = 4096
 
 MODULE_DATA = b"has-module-data"
 """An auxiliary field that we add if modules have saved data besides their keys."""
+DEDUPLICATION = b"has-deduplication"
+"""An auxiliary field that we add if a stream has the state of `XADD ... IDMP`."""
 
 SIGNATURES = (b"REDIS", b"VALKEY")
 SIGNATURE_BYTES = 6
@@ -207,6 +209,8 @@ class _Items:
                 self._read_other(code)
                 if code in {Opcode.MODULE_DATA, Opcode.KEY_METADATA}:
                     auxiliary[MODULE_DATA] = b""
+        if scanner.skipped_producers:
+            auxiliary[DEDUPLICATION] = b""
 
     def _auxiliary_field(self, auxiliary: dict[bytes, bytes]) -> Iterator[Record]:
         name, value = self._scanner.string(), self._scanner.string()

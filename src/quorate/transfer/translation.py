@@ -9,6 +9,7 @@ their effects. This module removes conditions such as `NX`, because they were al
 because the cluster's expiry times differ from the source's during an import.
 """
 
+from collections import Counter
 from itertools import chain
 
 from quorate.kv.commands.families import DATA_COMMANDS
@@ -280,6 +281,14 @@ def _with_exact_trimming(words: Words) -> list[Words] | None:
         else:
             return None
     return [kept + words[at:]]
+
+
+def has_deduplication(words: Words) -> bool:
+    """Whether a command is `XADD` with `IDMP` or `IDMPAUTO`, which `translate` removes."""
+    if words[0] != b"XADD" or (translated := _with_exact_trimming(words)) is None:
+        return False
+    removed = Counter(words) - Counter(translated[0]) if translated != [words] else ()
+    return any(word.upper() in {b"IDMP", b"IDMPAUTO"} for word in removed)
 
 
 def _without_conditions(options: Words) -> Words:

@@ -291,3 +291,44 @@ def test_dump_beside_later_writes_is_rejected(target):
         for path in (dump, packed):
             assert "older than the append-only files" in error_of(run(target, path, "--replace"))
         assert succeeds(target, dump, "--replace", "--single-file") == ""
+
+
+@pytest.mark.parametrize(
+    "name",
+    ["appendonly.aof", "appendonly.aof.gz", "log/a.aof.2.incr.aof", "log/a.aof.2.incr.aof.gz"],
+)
+def test_any_later_append_only_file_outdates_a_dump(target, tmp_path, name):
+    """A dump was accepted if the later files were compressed, or their manifest was missing."""
+    dump, later, link = tmp_path / "data/dump.rdb", tmp_path / "data" / name, tmp_path / "link"
+    later.parent.mkdir(parents=True)
+    dump.write_bytes(rdb_bytes.file())
+    link.symlink_to(dump)
+    later.write_bytes(commands("SET k 1"))
+    os.utime(dump, (0, later.stat().st_mtime - 10))
+    for path in (dump, link):
+        assert "older than the append-only files" in error_of(run(target, path))
+    later.write_bytes(b"")  # as after a start of Redis
+    assert succeeds(target, dump) == ""
+
+
+@pytest.mark.parametrize("name", ["dump.rdb", "dump-6379.rdb"])
+def test_dump_that_is_left_out_is_named(target, tmp_path, name):
+    """In a copy by `cp -r`, files from before `appendonly no` look newer than the dump."""
+    (tmp_path / name).write_bytes(rdb_bytes.file(auxiliary(b"ctime", b"1700000000")))
+    folder_with(tmp_path, commands("INCR balance"))
+    ended = run(target, tmp_path)
+    assert ended.returncode == 0
+    assert f"{name} is not imported" in ended.stdout.decode()
+
+
+def test_deduplication_state_is_dropped_with_a_warning(target, tmp_path):
+    code, stream, _ = rdb_bytes.VALUES["stream of 8.6"]
+    unused = stream.removesuffix(rdb_bytes.PRODUCERS) + bytes(5)
+    for data, is_dropped in [
+        (rdb_bytes.file(rdb_bytes.item(code, stream), header=b"REDIS0013"), True),
+        (rdb_bytes.file(rdb_bytes.item(code, unused), header=b"REDIS0013"), False),
+        (commands("XADD s MINID 1-0 IDMP producer 7 1-1 a b"), True),
+        (commands("XADD s KEEPREF 1-1 IDMP b"), False),
+    ]:
+        (tmp_path / "data").write_bytes(data)
+        assert ("IDMP" in succeeds(target, tmp_path / "data", "--replace")) == is_dropped

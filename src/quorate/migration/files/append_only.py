@@ -183,6 +183,8 @@ class _AofPass:
                 "the append-only file contains scripts instead of what they write, and a script "
                 "may write any key: let Redis rewrite the file with BGREWRITEAOF"
             )
+        if translation.has_deduplication(arguments):
+            self.auxiliary[rdb.DEDUPLICATION] = b""
         if name == b"FUNCTION":
             self.libraries.execute(arguments)
         elif name == b"SWAPDB":

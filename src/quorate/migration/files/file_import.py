@@ -19,6 +19,7 @@ from quorate.migration.files.layout import (
     QUORATE_ADVICE,
     append_only_in,
     compressed_one_by_one,
+    dump_near,
     is_manifest,
     later_dump,
     locate,
@@ -78,13 +79,13 @@ class FileImport:
             auxiliary = self._of_file(located)
         if auxiliary is not None:
             warn_of_other_shards(located, auxiliary, self._console)
-            self._context.warn_of_module_data(auxiliary)
+            self._context.warn_of_skipped(auxiliary)
 
     def of_stream(self, file: IO[bytes]) -> None:
         """Imports standard input."""
         auxiliary = self._of_content(file, "standard input")
         warn_of_other_shards(None, auxiliary or {}, self._console)
-        self._context.warn_of_module_data(auxiliary or {})
+        self._context.warn_of_skipped(auxiliary or {})
 
     def _of_file(self, path: Path) -> dict[bytes, bytes] | None:
         """Imports one file. Returns the auxiliary fields if it directly contains RDB data."""
@@ -133,6 +134,11 @@ class FileImport:
             self._console.say(
                 f"{dump} is newer than the append-only files. If appendonly was turned off, they "
                 "are outdated: import that file instead"
+            )
+        elif (dump := dump_near(located)) is not None:  # a copy hides which files are newer
+            self._console.say(
+                f"{dump} is not imported. If appendonly was turned off before it was saved, import "
+                "that file instead, with --single-file"
             )
         return import_append_only(located, self._context)
 

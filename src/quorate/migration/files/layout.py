@@ -10,6 +10,7 @@ import contextlib
 import math
 import os
 import re
+from itertools import filterfalse
 from pathlib import Path
 from typing import IO, NamedTuple
 
@@ -99,7 +100,7 @@ def compressed_one_by_one(path: Path) -> tuple[Path, list[Path]] | None:
     """
     plain = plain_name(path)
     if path.is_dir():
-        directory, paths = path, _files_in(path, "*") + _files_in(path, "*/*")
+        directory, paths = path, _files_near(path)
     elif is_part(plain) or is_manifest(plain):
         directory, paths = path.parent, _files_in(path.parent, "*")
     else:
@@ -188,7 +189,7 @@ def _number_of_incr(manifest: Path, path: Path) -> int:
 def _in_directory(directory: Path) -> Path:
     next(directory.iterdir(), None)  # raises any error that `glob` would hide
     found = append_only_in(directory)
-    if not found and (parts := _parts_near(directory)):
+    if not found and (parts := [*filter(is_part, _files_near(directory))]):
         raise SourceError(
             f"it has {parts[0].relative_to(directory)}, but not the manifest that lists the "
             "append-only files: copy the whole directory again"
@@ -213,9 +214,8 @@ def _in_directory(directory: Path) -> Path:
     return found[0]
 
 
-def _parts_near(directory: Path) -> list[Path]:
-    paths = _files_in(directory, "*") + _files_in(directory, "*/*")
-    return [path for path in paths if is_part(path)]
+def _files_near(directory: Path) -> list[Path]:
+    return _files_in(directory, "*") + _files_in(directory, "*/*")
 
 
 def _lists(manifest: Path, path: Path) -> bool:
@@ -252,19 +252,30 @@ def _is_redis_manifest(manifest: Path) -> bool:
 
 
 def reject_outdated_dump(dump: Path) -> None:
-    """Raises `SourceError` if append-only files beside an RDB file were written after it."""
-    for located in append_only_in(dump.parent):
-        try:
-            begun_s = _begun_s(dump)  # copying does not change this time
-            saved_s = min(dump.stat().st_mtime, begun_s + 1 if begun_s else math.inf)
-            is_outdated = begun_s is not None and _written_s(located) > saved_s
-        except (OSError, SourceError, UnpackError):
-            continue
-        if is_outdated:
-            raise SourceError(
-                "it is older than the append-only files beside it, and lacks their later writes: "
-                f"import {located} instead. To import this file anyway, give --single-file"
-            )
+    """Raises `SourceError` if an append-only file beside an RDB file was written after it."""
+    try:
+        begun_s = _begun_s(dump)  # copying does not change this time
+    except (OSError, SourceError, UnpackError):
+        return  # the import reports that
+    if begun_s is None:
+        return
+    saved_s = min(dump.stat().st_mtime, begun_s + 1 if begun_s else math.inf)
+    for directory in (dump.parent, dump.resolve().parent):
+        for path in _files_near(directory):
+            plain = plain_name(path)
+            is_append_only = is_part(plain) or (path.parent == directory and plain.suffix == ".aof")
+            if is_append_only and (status := path.stat()).st_size and status.st_mtime > saved_s:
+                raise SourceError(
+                    "it is older than the append-only files beside it, and lacks their later "
+                    f"writes: import {path.parent if is_part(plain) else path} instead. If they "
+                    "only look newer because they were copied, give --single-file"
+                )
+
+
+def dump_near(located: Path) -> Path | None:
+    """Returns the last modified RDB file beside append-only files."""
+    paths = [path for each in _data_directories(located) for path in _files_in(each, "*.rdb")]
+    return max(filterfalse(is_part, paths), key=os.path.getmtime, default=None)
 
 
 def later_dump(located: Path) -> Path | None:

@@ -117,7 +117,7 @@ class LiveImport:
             feed.synchronize()
         records = chain.from_iterable(feed.snapshot() for feed in feeds)
         keys = context.check(records)
-        context.warn_of_module_data(feeds[0].auxiliary)
+        context.warn_of_skipped({name for feed in feeds for name in feed.auxiliary})
         shards.check_slots()
         context.check_is_empty()
         console.say(

@@ -24,6 +24,7 @@ from quorate.migration.source import Source
 from quorate.migration.target import check_fatal
 from quorate.protocol.doubles import parse_double
 from quorate.transfer import translation
+from quorate.transfer.rdb import DEDUPLICATION
 from quorate.transfer.replication import ReplicatedChange
 from quorate.transfer.translation import Key, Words
 
@@ -51,6 +52,8 @@ class SourceMirror:
         """The number of commands that came from the source's clients, as opposed to expiry."""
         self.bitfields = 0
         """How many commands were `BITFIELD`."""
+        self._context = context
+        self._has_deduplication = False
         self._target = context.target
         self._omissions = context.omissions
         self._sets = (self.stale, self.skipped, self.foreign, self.hidden)
@@ -111,6 +114,9 @@ class SourceMirror:
         )
         for key in written:
             source.check_owned(key)
+        if not self._has_deduplication and translation.has_deduplication(arguments):
+            self._has_deduplication = True
+            self._context.warn_of_skipped([DEDUPLICATION])
         commands = translation.translate(arguments)
         if (
             commands is None
