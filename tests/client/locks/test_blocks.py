@@ -86,12 +86,14 @@ def test_nested_blocks_and_calls_of_one_thread_get_their_own_slots(clerk, key):
         assert (outer.is_held, plain.is_held) == (True, False)
 
 
-def test_slots_of_indistinguishable_blocks_are_freed_by_the_last(clerk, key, threads):
-    slots = clerk.semaphore(key, 2, ttl=HOUR)
+def test_each_indistinguishable_block_frees_one_slot(clerk, key, threads):
+    slots = clerk.semaphore(key, 3, ttl=HOUR)
+    bystander, end_bystander = threads(2, start, slots)
     both = [threads(number, slots.__enter__) for number in (0, 1)]
     threads(2, slots.__exit__, None, None, None)
-    assert all(held.is_held for held in both)
+    assert [held.is_held for held in (bystander, *both)] == [True, False, True]
     threads(2, slots.__exit__, None, None, None)
+    end_bystander()
     assert not slots.locked()
 
 

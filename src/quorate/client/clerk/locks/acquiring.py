@@ -19,7 +19,6 @@ import inspect
 import sys
 import threading
 import weakref
-from collections import deque
 from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
 from traceback import walk_stack
@@ -44,6 +43,12 @@ class _Owner(NamedTuple):
     """The thread or task."""
     scope: object
     """The innermost running generator, or else the `runner`."""
+
+    def own(self, owners: "dict[Held, _Owner]") -> list[Held]:
+        """Returns the locks of this scope, or else those of this runner, newest first."""
+        locks = list(reversed(owners))
+        in_scope = [held for held in locks if owners[held].scope == self.scope]
+        return in_scope or [held for held in locks if owners[held].runner is self.runner]
 
 
 def _owner_in(runner: object, generator_flag: int) -> _Owner:
@@ -91,7 +96,6 @@ class _BaseLock(Generic[Held, Keeper]):
         self._keeper = keeper
         self._attempts: dict[Held, _Owner] = {}  # from `acquire` until the release
         self._entered: dict[Held, tuple[_Owner, weakref.ref[_Block]]] = {}  # the running blocks
-        self._undecided: deque[Held] = deque()  # see `_end_block`
         self._is_cancelled = False
 
     def locked(self) -> bool:
@@ -115,12 +119,6 @@ class _BaseLock(Generic[Held, Keeper]):
         return {
             held: owner for held, owner in attempts if held._is_granted and not held._is_inherited
         }
-
-    def _granted_to(self, caller: _Owner) -> list[Held]:
-        """Returns the locks that the caller holds, newest first."""
-        granted = list(reversed(self._granted().items()))
-        own = [held for held, owner in granted if owner.scope == caller.scope]
-        return own or [held for held, owner in granted if owner.runner is caller.runner]
 
     def _begin(self, kind: Callable[..., Held], caller: _Owner, limit: float | None) -> Held:
         if self._is_cancelled:
@@ -149,9 +147,9 @@ class _BaseLock(Generic[Held, Keeper]):
 
     def _to_release(self, caller: _Owner) -> Held:
         """Returns the caller's held lock, or else the oldest. Those of blocks are chosen last."""
-        if not (granted := self._granted_to(caller) or list(self._granted())):
+        if not (granted := self._granted()):
             raise RuntimeError(f"{self._terms} was not acquired through this object")
-        return min(granted, key=self._entered.__contains__)
+        return min(caller.own(granted) or granted, key=self._entered.__contains__)
 
     def _start_block(self, held: Held, caller: _Owner, frame: FrameType | None) -> Held:
         block = _starting.pop(_key_of(frame), None) or _Block()
@@ -159,36 +157,20 @@ class _BaseLock(Generic[Held, Keeper]):
         self._entered[held] = caller, weakref.ref(block)
         return held
 
-    def _end_block(self, block: _Block | None, caller: _Owner) -> list[Held]:
-        """Forgets a block, and returns the held locks to release.
+    def _end_block(self, block: _Block | None, caller: _Owner) -> Held:
+        """Forgets a block, and returns the held lock to release.
 
-        An explicit call of `__exit__` has no block. If its caller does not identify one either, any
-        slot could belong to a block that still runs. The last such block then releases them all.
+        An explicit call of `__exit__` has no block. It ends one that has no `__exit__` of its own:
+        the caller's newest, or else the oldest.
         """
-        held = block.held if block else None
-        if held not in self._entered:
-            own = [each for each, owner in self._unbound().items() if owner.scope == caller.scope]
-            held = own[0] if len(own) == 1 else None
-        if held is not None and self._take_entered(held):
-            again = [each for each in self._granted_to(caller) if each not in self._entered]
-            ended = [again[0] if again and held._is_released else held]  # as in `Condition.wait`
-        elif held := next(filter(self._take_entered, self._unbound()), None):
-            self._undecided.append(held)
-            ended = []
-        else:
-            raise RuntimeError(f"no `with` block has entered {self._terms}")
-        with contextlib.suppress(IndexError):
-            while self._undecided and not self._unbound():
-                ended.append(self._undecided.popleft())
-        return ended
-
-    def _take_entered(self, held: Held) -> bool:
-        return self._entered.pop(held, None) is not None
-
-    def _unbound(self) -> dict[Held, _Owner]:
-        """Returns the blocks that have started with an explicit call of `__enter__`."""
-        entered = self._entered.copy().items()
-        return {held: owner for held, (owner, block) in entered if block() is None}
+        held: Any = block and block.held
+        while self._entered.pop(held, None) is None:  # it repeats if another thread was faster
+            entered = self._entered.copy().items()
+            if not (unbound := {each: owner for each, (owner, ref) in entered if ref() is None}):
+                raise RuntimeError(f"no `with` block has entered {self._terms}")
+            held = next(iter(caller.own(unbound) or unbound))
+        again = [each for each in caller.own(self._granted()) if each not in self._entered]
+        return again[0] if again and held._is_released else held  # as after `Condition.wait`
 
 
 class Lock(_BaseLock[HeldLock, KeeperThread]):
@@ -252,9 +234,8 @@ class Lock(_BaseLock[HeldLock, KeeperThread]):
         *,
         block: _Block | None = None,
     ) -> None:
-        with _noting_failed_release(body_error), contextlib.ExitStack() as releases:
-            for held in self._end_block(block, _thread()):
-                releases.callback(held.release)
+        with _noting_failed_release(body_error):
+            self._end_block(block, _thread()).release()
 
     if not TYPE_CHECKING:
         __exit__ = _ExitPerBlock(__exit__)
@@ -303,9 +284,7 @@ class AsyncLock(_BaseLock[AsyncHeldLock, AsyncKeeper]):
         block: _Block | None = None,
     ) -> None:
         with _noting_failed_release(body_error):
-            async with contextlib.AsyncExitStack() as releases:
-                for held in self._end_block(block, _task()):
-                    releases.push_async_callback(held.release)
+            await self._end_block(block, _task()).release()
 
     if not TYPE_CHECKING:
         __aexit__ = _ExitPerBlock(__aexit__)
