@@ -11,6 +11,7 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any
 
+import pydantic
 import pytest
 from tests.classes.driver import OneNode
 
@@ -382,3 +383,46 @@ def test_unit_test_rejects_an_initial_state_that_a_node_rejects():
     for _ in range(2):
         with pytest.raises(TypeError, match=r"initial value of Named\.name varies"):
             Named().put([])
+
+
+class Seeding:
+    def seed(self):
+        shared = [len(self.large())]
+        self.keep(shared).append(0)
+        shared.append(0)
+        try:
+            self.parse()
+        except pydantic.ValidationError as error:
+            self.numbers.append(error.error_count())
+
+    __init__ = seed
+
+
+class Seeded(Seeding, Replicated):
+    numbers: list[int] = []
+
+    @command
+    def large(self) -> bytes:
+        return bytes(MAX_RESULT_BYTES)
+
+    @command
+    def keep(self, numbers: list[int]) -> list[int]:
+        self.numbers = numbers
+        return numbers
+
+    @command
+    def parse(self) -> None:
+        pydantic.TypeAdapter(int).validate_python("x")
+
+    @command
+    def try_out(self) -> int:
+        return len(Seeded().large())
+
+
+def test_call_from_init_copies_its_values_but_has_no_reply():
+    """Existing logs are replayed on the initial state, so it must never change."""
+    assert OneNode(Seeded).instance.numbers == Seeded().numbers == [MAX_RESULT_BYTES, 1]
+
+
+def test_call_of_a_temporary_object_inside_a_command_has_no_reply():
+    assert OneNode(Seeded).call(Seeded.try_out) == MAX_RESULT_BYTES

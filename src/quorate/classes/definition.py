@@ -189,7 +189,6 @@ class ClassDefinition:
         }
         self._check_versions()
         self.is_initial_state_checked = False
-        """Whether `check_initial_state` has passed or is running. `__init__` may call commands."""
 
     def _check_versions(self) -> None:
         added = {method.title: method.since for method in self.methods.values()}
@@ -249,20 +248,16 @@ class ClassDefinition:
 
     def check_initial_state(self) -> None:
         """Raises `TypeError` if a new instance is invalid, or differs from another new instance."""
+        first, second = self.cls(), self.cls()
+        self.check_state(first)
+        for name in self.attributes:
+            one, other = (self.codec.encode(getattr(each, name)) for each in (first, second))
+            if one != other:
+                raise TypeError(
+                    f"the initial value of {self.name}.{name} varies, so nodes would differ: "
+                    "set it in a command"
+                )
         self.is_initial_state_checked = True
-        try:
-            first, second = self.cls(), self.cls()
-            self.check_state(first)
-            for name in self.attributes:
-                one, other = (self.codec.encode(getattr(each, name)) for each in (first, second))
-                if one != other:
-                    raise TypeError(  # noqa: TRY301 - the handler only resets the flag
-                        f"the initial value of {self.name}.{name} varies, so nodes would differ: "
-                        "set it in a command"
-                    )
-        except BaseException:
-            self.is_initial_state_checked = False
-            raise
 
     def check_state(self, instance: object) -> None:
         """Raises `TypeError` for a value that contradicts its annotation or cannot be stored.

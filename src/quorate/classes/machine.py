@@ -138,15 +138,13 @@ class ClassMachine:
             return method(*invocation.args, **invocation.kwargs)
 
     def _run_unattended(self, invocation: Invocation) -> None:
-        self._circumstances.depth += 1  # a query that `upgrade` calls is part of a command
         try:
-            self._run(invocation)
+            with self._circumstances.without_caller():
+                self._run(invocation)
         except BaseException as error:
             if is_local(error):
                 raise
             self._host.report(Incident(invocation.kind, invocation.name, error))
-        finally:
-            self._circumstances.depth -= 1
         self._after_change(invocation.name)
 
     def _after_change(self, name: str) -> None:

@@ -11,6 +11,7 @@ import sys
 from collections import defaultdict, deque
 from collections.abc import Callable
 from functools import wraps
+from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 from quorate.classes.context import Circumstances, CommandContext, TimerTable
@@ -154,10 +155,13 @@ def _run_in_unit_test(
 ) -> object:
     """Runs a call as a node does, but raises the errors that a node only logs."""
     definition, name = circumstances.definition, mark.function.__name__
-    if not definition.is_initial_state_checked:
-        definition.check_initial_state()
     if name in definition.methods:
         args, kwargs = definition.decode(definition.methods[name].encode(args, kwargs))
+    if _is_part_of_state(instance):  # also on a node, so stored logs depend on these copies
+        codec, result = definition.reply_codec, _run(instance, circumstances, mark, args, kwargs)
+        return codec.decode(codec.encode(result, f"the result of {definition.name}.{name}"))
+    if not definition.is_initial_state_checked:
+        definition.check_initial_state()
     is_checked, replies = circumstances.count_test_run(name), ReplyCodec(definition)
     watch = ChangeWatch(definition, instance) if is_checked and not mark.is_command else None
     roll_back = _save(instance, circumstances) if is_checked and mark.is_command else None
@@ -179,6 +183,22 @@ def _run_in_unit_test(
     except Exception as copy:
         copy.with_traceback(traceback)  # lets a debugger show the method
         raise
+
+
+def _is_part_of_state(instance: Replicated) -> bool:
+    """Whether a replicated object's own code has made this call, as opposed to a test.
+
+    That code is an `__init__`, or a method that calls a temporary object. Only the stack shows a
+    running `__init__`, because a mixin or a decorator may have supplied it.
+    """
+    starts = _run.__code__, getattr(type(instance).__init__, "__code__", None)
+    for frame, _ in walk_stack(inspect.currentframe()):
+        if frame.f_code in starts or (
+            frame.f_code.co_name in {"__init__", "upgrade"}
+            and isinstance(frame.f_locals.get("self"), Replicated)
+        ):
+            return True
+    return False
 
 
 def _save(instance: Replicated, circumstances: Circumstances) -> Callable[[], None] | None:
