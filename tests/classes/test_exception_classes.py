@@ -7,6 +7,8 @@ from types import ModuleType
 import pytest
 from tests.classes.driver import OneNode
 
+from quorate.classes.replies import MAX_ORIGINS
+
 SHOP = """
 import library
 from quorate import Replicated, command
@@ -78,3 +80,31 @@ def test_without_an_origin_an_ambiguous_class_arrives_as_its_base(shop):
     for name, expected in [("Error", shop.Error), ("library.Empty", Exception)]:
         reply, _ = outcome_of(shop, f"raise {name}")
         assert type(error_in_client(shop, reply)) is expected
+
+
+def test_without_an_origin_a_library_counts_under_any_name(shop):
+    shop.renamed = vars(shop).pop("library")
+    reply, _ = outcome_of(shop, "raise renamed.Empty")
+    assert type(error_in_client(shop, reply)) is Exception
+
+
+@pytest.mark.long
+def test_node_without_the_origin_names_a_class_that_the_client_lacks(shop, load):
+    plugin = load("plugin", "class Gone(KeyError): pass")
+    reply, _ = outcome_of(shop, "import plugin; raise plugin.Gone")
+    origin = OneNode(shop.Shop).host.replies.encode_origin(reply)
+    assert type(error_in_client(shop, reply, origin)) is plugin.Gone
+    plugin.Gone.__module__ = "framework"
+    assert type(error_in_client(shop, reply, origin)) is KeyError
+
+
+@pytest.mark.long
+def test_evicted_origin_gives_no_namesake(shop):
+    node = OneNode(shop.Shop)
+    reply, replies = (
+        node.reply_to(shop.Shop.fail, "import framework; raise framework.Error"),
+        node.host.replies,
+    )
+    for number in range(MAX_ORIGINS):
+        replies.of_exception("fail", KeyError(number), b"", 1)
+    assert type(error_in_client(shop, reply, replies.encode_origin(reply))) is Exception

@@ -16,11 +16,12 @@ import dis
 import inspect
 import sys
 import zlib
-from collections import OrderedDict
+from collections import OrderedDict, defaultdict
 from itertools import zip_longest
 from traceback import StackSummary, walk_tb
-from types import TracebackType
+from types import FunctionType, ModuleType, TracebackType
 from typing import Any, NamedTuple
+from weakref import WeakSet
 
 import msgspec
 
@@ -30,6 +31,7 @@ from quorate.classes.values.catalog import advising, subclasses
 from quorate.classes.values.codec import ANY_VERSION, ValueCodec
 from quorate.classes.values.kinds import type_name
 from quorate.classes.values.libraries import package_of
+from quorate.codec.errors import DECODER_ERRORS
 from quorate.replica.state_machine import IncompatibleClassError
 
 MAX_RESULT_BYTES = 1024 * 1024
@@ -74,7 +76,7 @@ class ReplyCodec:
         self._origins[hash(reply)] = _origin_of(error, self._codec)
         self._origins.move_to_end(hash(reply))
         if len(self._origins) > MAX_ORIGINS:
-            self._origins.popitem(last=False)
+            self._classes.remember(self._origins.popitem(last=False)[1])
         return reply
 
     def lacks_origin(self, reply: bytes) -> bool:
@@ -82,9 +84,18 @@ class ReplyCodec:
         return reply[:1] == _EXCEPTION and hash(reply) not in self._origins
 
     def encode_origin(self, reply: bytes) -> bytes:
-        """Encodes an exception's origin for a client. Returns empty bytes if it is unknown."""
-        origin = self._origins.get(hash(reply))
-        return b"" if origin is None else self._codec.encode(_plain_origin(origin, self._classes))
+        """Encodes what this node knows of an exception's origin, for a client."""
+        try:
+            origin = self._find_origin(reply, {})
+        except DECODER_ERRORS:  # the client has sent something else than an exception
+            return b""
+        return self._codec.encode(_plain_origin(origin, self._classes))
+
+    def _find_origin(self, reply: bytes, received: dict[str, Any]) -> "_ExceptionOrigin":
+        if not received and (origin := self._origins.get(hash(reply))):
+            return origin
+        stored = _exception_decoder.decode(reply[1:])[2]
+        return self._classes.origin_from(stored, received, _loaded_classes())
 
     def result_of(self, reply: bytes, origin: bytes = b"") -> Any:  # noqa: ANN401 - as annotated
         """Returns a new copy of the result, or raises the exception; see `encode_origin`."""
@@ -106,11 +117,9 @@ class ReplyCodec:
 
     def _rebuild(self, reply: bytes, received: bytes) -> Exception:
         name, _, stored = _exception_decoder.decode(reply[1:])
-        origin = self._origins.get(hash(reply))
-        if received:
-            origin = _received_origin(stored, self._codec.decode(received), self._classes)
-        error = _rebuild_exception(stored, origin, self._codec, self._classes)
-        note = origin.note() if origin and origin.frames else f"Raised in {name}()."
+        origin = self._find_origin(reply, self._codec.decode(received) if received else {})
+        error = _rebuild_exception(stored, origin, self._codec)
+        note = origin.note() if origin.frames else f"Raised in {name}()."
         # `add_note` fails on a frozen exception.
         vars(error).setdefault("__notes__", []).append(note)
         return error
@@ -231,25 +240,12 @@ def _origin_of(
 def _plain_origin(origin: _ExceptionOrigin, classes: "_ExceptionClasses") -> dict[str, Any]:
     """Converts an origin to storable values, keyed by name so that later releases can add more."""
     plain: dict[str, Any] = {"wording": origin.wording, "frames": origin.frames}
-    plain["paths"] = [classes.paths_to(base) for base in _bases(origin.cls)]
+    plain["paths"] = [path for base in _bases(origin.cls) for path in classes.paths_to(base)]
     plain["members"] = [_plain_origin(each, classes) for each in origin.members]
     if origin.cause is not None:
         stored, inner = origin.cause
         plain["cause"] = msgspec.msgpack.encode(stored), _plain_origin(inner, classes)
     return plain
-
-
-def _received_origin(
-    stored: _StoredException, plain: dict[str, Any], classes: "_ExceptionClasses"
-) -> _ExceptionOrigin:
-    cause = None
-    if "cause" in plain:
-        inner = _cause_decoder.decode(plain["cause"][0])
-        cause = inner, _received_origin(inner, plain["cause"][1], classes)
-    pairs = zip(stored.members, plain.get("members", ()), strict=False)
-    members = [_received_origin(*pair, classes) for pair in pairs]
-    cls = classes.find(stored.classes, plain.get("paths"))
-    return _ExceptionOrigin(cls, plain["wording"], plain["frames"], cause, members)
 
 
 def _has_python_wording(error: BaseException) -> bool:
@@ -304,24 +300,18 @@ def _names(cls: type) -> list[str]:
 
 
 def _rebuild_exception(
-    stored: _StoredException,
-    origin: _ExceptionOrigin | None,
-    codec: ValueCodec,
-    classes: "_ExceptionClasses",
+    stored: _StoredException, origin: _ExceptionOrigin, codec: ValueCodec
 ) -> Exception:
-    """Rebuilds an exception without calling `__init__`, whose parameters may differ from `args`.
-
-    `origin` is None if the node received the reply in a snapshot, or has evicted the origin.
-    """
+    """Rebuilds an exception without calling `__init__`, whose parameters may differ from `args`."""
     args = [codec.decode(argument) for argument in stored.args]
     if stored.members:
-        pairs = zip_longest(stored.members, origin.members if origin else ())
-        args.append([_rebuild_exception(*pair, codec, classes) for pair in pairs])
+        pairs = zip(stored.members, origin.members, strict=True)
+        args.append([_rebuild_exception(*pair, codec) for pair in pairs])
     if not stored.classes:  # `SystemExit` must not stop the caller's thread
         return RuntimeError("a replicated method has called sys.exit()", *args)
-    if origin is not None and origin.wording is not None:
+    if origin.wording is not None:
         args = [origin.wording]
-    cls = classes.find(stored.classes) if origin is None else origin.cls
+    cls = origin.cls
     built_in: Any = cls
     while built_in.__module__ != "builtins":
         built_in = built_in.__base__  # the base class that determines the memory layout
@@ -335,13 +325,21 @@ def _rebuild_exception(
     _ARGS.__set__(error, tuple(args))
     for name, value in stored.attributes.items():
         object.__setattr__(error, name, codec.decode(value))
-    if origin is not None and origin.cause is not None:
+    if origin.cause is not None:
         with contextlib.suppress(IncompatibleClassError):  # a client may lack a type in it
-            object.__setattr__(
-                error, "__cause__", _rebuild_exception(*origin.cause, codec, classes)
-            )
+            object.__setattr__(error, "__cause__", _rebuild_exception(*origin.cause, codec))
     assert isinstance(error, Exception)
     return error
+
+
+_ClassesByName = dict[str, list[type[Exception]]]
+
+
+def _loaded_classes() -> _ClassesByName:
+    loaded: _ClassesByName = defaultdict(list)
+    for cls in dict.fromkeys(subclasses(Exception)):
+        loaded[type_name(cls)].append(cls)
+    return loaded
 
 
 class _ExceptionClasses:
@@ -353,6 +351,13 @@ class _ExceptionClasses:
             for base in replicated.__mro__
             if package_of(base) != "quorate"
         }
+        self._raised: WeakSet[type] = WeakSet()
+
+    def remember(self, evicted: _ExceptionOrigin) -> None:
+        """Records the classes of an evicted origin, so that no namesake is preferred to them."""
+        self._raised.update(_bases(evicted.cls))
+        for member in evicted.members:
+            self.remember(member)
 
     def paths_to(self, cls: type) -> list[str]:
         """Returns the names that identify a class in another process, the most reliable first.
@@ -367,28 +372,45 @@ class _ExceptionClasses:
         ]
         return [*paths, f"{cls.__module__}.{cls.__qualname__}"]
 
-    def find(self, names: list[str], paths: list[list[str]] | None = None) -> type[BaseException]:
+    def origin_from(
+        self, stored: _StoredException, plain: dict[str, Any], loaded: _ClassesByName
+    ) -> _ExceptionOrigin:
+        """Reverses `_plain_origin`. `plain` is empty if the origin is unknown."""
+        cause = None
+        if "cause" in plain:
+            inner = _cause_decoder.decode(plain["cause"][0])
+            cause = inner, self.origin_from(inner, plain["cause"][1], loaded)
+        pairs = zip_longest(stored.members, plain.get("members", ()))
+        members = [self.origin_from(member, known or {}, loaded) for member, known in pairs]
+        cls = self._find(stored.classes, plain.get("paths"), loaded)
+        return _ExceptionOrigin(cls, plain.get("wording"), plain.get("frames", []), cause, members)
+
+    def _find(
+        self, names: list[str], paths: list[str] | None, loaded: _ClassesByName
+    ) -> type[Exception]:
         """Returns the class with these names, or else its nearest base that can be identified.
 
-        Args:
-            paths: the origin's paths to the class and to each base. Without them, the class must be
-                the only one with its names, or the only one that the application refers to.
+        Without the origin's paths, the class must be the only one with its names, or the only one
+        that the application uses.
         """
-        loaded = [Exception, *subclasses(Exception)]
         for start, name in enumerate(names):
-            alike = [
-                cls for cls in loaded if type_name(cls) == name and _names(cls) == names[start:]
-            ]
+            alike = [cls for cls in loaded[name] if _names(cls) == names[start:]]
             by_path = {path: cls for cls in alike for path in self.paths_to(cls)}
-            if paths:
-                found = [by_path[path] for path in paths[start] if path in by_path][:1]
+            if paths is not None:
+                found = [by_path[path] for path in paths if path in by_path][:1]
             else:
                 found = list(set(by_path.values()))
-                found = list(filter(self._is_referred_to, found)) or found
+                found = list(filter(self._is_used, found)) or found
             if len(found) == 1:
                 return found[0]
         return Exception
 
-    def _is_referred_to(self, cls: type) -> bool:
-        is_imported = any(package_of(cls) in names for names in self._globals.values())
-        return is_imported or len(self.paths_to(cls)) > 1
+    def _is_used(self, cls: type) -> bool:
+        """Whether the class was raised here, or the application imports from its package."""
+        values = [value for names in self._globals.values() for value in list(names.values())]
+        modules = [each.__name__ for each in values if type(each) is ModuleType]
+        modules += [
+            each.__module__ for each in values if issubclass(type(each), type | FunctionType)
+        ]
+        packages = {str(module).partition(".")[0] for module in modules}
+        return cls in self._raised or package_of(cls) in packages
