@@ -91,7 +91,7 @@ def test_entries_and_errors_are_those_of_redis(call):
         "SET k " + "v" * 129,
         "SET k " + "v" * 100_000,
         *("DEL" + " k" * count for count in (31, 32, 1000)),
-        "ACL SETUSER u on >secret +@all",
+        "ACL SETUSER u on >secret +@all ~*",
         "AUTH u secret",
         "HELLO 2 AUTH u secret SETNAME me",
         "CONFIG SET requirepass ''",
