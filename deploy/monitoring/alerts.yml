@@ -120,7 +120,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: the node knows no leader."
-          action: "Start a majority of the voters, and make sure that they can reach each other's peer addresses; `quorate explain` lists the missing voters."
+          action: "Start a majority of the voters, or all if the cluster is new, and make sure that they can reach each other's peer addresses; `quorate explain` lists the missing voters."
 
       - alert: QuorateReadsStalled
         expr: quorate_finding{name="reads-stalled"} == 1
