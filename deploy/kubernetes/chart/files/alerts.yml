@@ -120,7 +120,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: the node knows no leader."
-          action: "Start a majority of the voters, and make sure that they can reach each other's peer addresses; `quorate explain` lists the missing voters."
+          action: "Start a majority of the voters, or all if the cluster is new, and make sure that they can reach each other's peer addresses; `quorate explain` lists the missing voters."
 
       - alert: QuorateReadsStalled
         expr: quorate_finding{name="reads-stalled"} == 1
@@ -264,7 +264,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: the node's replies or contents differ from those of a majority, so it serves no data."
-          action: "Find out what is different about the node, such as its memory, CPU or libraries, then run `quorate member heal ID`."
+          action: "Find out what is different about the node, such as its memory, CPU or libraries, then run `quorate member heal ID`; if all nodes of a class are quarantined, run `quorate adopt`."
 
       - alert: QuorateReplicasDiffer
         expr: quorate_finding{name="replicas-differ"} == 1
