@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+import tomllib
 from pathlib import Path
 
 from tests.support.steady import STEADY_QUORATE, steady
@@ -60,7 +61,7 @@ def released_python(commit=COMMIT):
     Raises:
         NoHistoryError: the commit is not in this checkout.
     """
-    source = _ROOT / "build/releases" / commit  # shared, so that each module is compiled once
+    source = _ROOT / "build/released" / commit  # shared, so that each module is compiled once
     if not source.exists():
         _unpack(commit, source)
     python = ("env", f"PYTHONPATH={source}:{_ROOT}", sys.executable, "-P")
@@ -77,7 +78,7 @@ def released_program(commit=COMMIT):
 
 
 def _unpack(commit, source):
-    git = ["git", "-C", str(_ROOT), "archive", "--format=tar", commit, "src"]
+    git = ["git", "-C", str(_ROOT), "archive", "--format=tar", commit, "src", "pyproject.toml"]
     try:
         archive = subprocess.run(git, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError) as error:
@@ -92,5 +93,17 @@ def _unpack(commit, source):
     ):
         files.extraction_filter = getattr(tarfile, "data_filter", None)  # from Python 3.11.4 on
         files.extractall(directory)
+        _write_metadata(Path(directory))
         with contextlib.suppress(OSError):  # another worker was quicker
             Path(directory, "src").rename(source)
+
+
+def _write_metadata(tree):
+    """Gives the release its own version and entry points, which hide those of this checkout."""
+    project = tomllib.loads((tree / "pyproject.toml").read_text())["project"]
+    metadata = tree / f"src/quorate-{project['version']}.dist-info"
+    metadata.mkdir()
+    (metadata / "METADATA").write_text(f"Name: quorate\nVersion: {project['version']}\n")
+    with (metadata / "entry_points.txt").open("w") as file:
+        for group, entries in project.get("entry-points", {}).items():
+            print(f"[{group}]", *map(" = ".join, entries.items()), sep="\n", file=file)
