@@ -120,13 +120,6 @@ def test_the_lab_s_defaults_variant_has_a_server_s_settings():
     assert (settings.raft, settings.snapshots) == (DEFAULTS.raft, DEFAULTS.snapshots)
 
 
-def test_preview_level_has_no_effect(config_file):
-    config_file.write_text("preview_level = true")
-    plain = options(*with_members())
-    assert options(*with_members("--preview-level")) == plain
-    assert options(*with_members("--config", str(config_file))) == plain
-
-
 def test_members_from_the_environment(config_file, monkeypatch):
     config_file.write_text('id = 1\ndata_dir = "d"\nmembers = ["9=a:1,b:1"]')
     monkeypatch.setenv("QUORATE_MEMBERS", " ".join(MEMBERS))

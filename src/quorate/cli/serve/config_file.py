@@ -71,7 +71,6 @@ class ConfigFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     archive_keep_days: int | None = None
     archive_period_s: float | None = None
     log_format: str | None = None
-    preview_level: bool | None = None
     enable_debug_command: bool | None = None
 
 

@@ -414,13 +414,6 @@ class _ServeCommand(click.Command):
 )
 @log_format_option
 @click.option(
-    "--preview-level",
-    is_flag=True,
-    envvar="QUORATE_PREVIEW_LEVEL",
-    expose_value=False,
-    hidden=True,  # it has no effect, and is accepted because release 0.2.0 has it
-)
-@click.option(
     "--enable-debug-command",
     is_flag=True,
     envvar="QUORATE_ENABLE_DEBUG_COMMAND",

@@ -108,12 +108,6 @@ _RELEASE_TIMEOUT_S = 3.0
     help=_NOT_SAVED,
 )
 @redis_client_options(_NOT_SAVED)
-@click.option(
-    "--preview-level",
-    is_flag=True,
-    expose_value=False,
-    hidden=True,  # it has no effect, and is accepted because release 0.2.0 has it
-)
 def up(
     directory: Path,
     *,
