@@ -106,5 +106,7 @@ def test_no_module_reads_the_wall_clock():
         },
         # Leases count on CLOCK_BOOTTIME, which is monotonic.
         ("client/clerk/locks/keepers.py", "clock_gettime_ns"),
+        # The same clock shows how long the machine was suspended.
+        *{("runtime/clock.py", name) for name in ("clock_gettime_ns", "CLOCK_MONOTONIC")},
         *{("cli/coordination/guard.py", name) for name in ("clock_gettime", "CLOCK_BOOTTIME")},
     }
