@@ -74,7 +74,7 @@ def test_random_runs_pass(batch):
     batch.check(partial(RunOptions, seconds=5), per_run=calls | events)
 
 
-@batches(range(3, 8, 2), in_soak=27, size=20)
+@batches(range(2, 11, 4), in_soak=27, size=20)
 def test_random_runs_with_churn_pass(batch):
     # Fewer appends than with fixed members: between two changes there may be no majority.
     calls = {"acknowledged": 75, "reads": 30}
