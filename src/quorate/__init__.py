@@ -27,7 +27,7 @@ started.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from quorate import compilation, old_paths  # noqa: F401 - first: they choose how modules are loaded
+from quorate import compilation  # noqa: F401 - first: it chooses how modules are loaded
 
 if TYPE_CHECKING:
     from quorate.classes.context import ClusterRandom, CommandContext
@@ -234,9 +234,6 @@ if not TYPE_CHECKING:  # a type checker would otherwise accept any name as an at
             return import_module("importlib.metadata").version("quorate")
         if name == "asyncio":  # as `redis.asyncio` after `import redis`
             return import_module("quorate.asyncio")
-        if name == "clerk":  # in earlier releases, `quorate.clerk.errors` needed no import
-            import_module("quorate.clerk.errors")
-            return globals()[name]
         if name != "Redis" and name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         homes = ["client.redis_py.blocking"] if name == "Redis" else _HOMES

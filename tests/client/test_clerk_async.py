@@ -1,8 +1,6 @@
 """What only `AsyncClerk` has: concurrent calls, cancellation and event loops."""
 
 import asyncio
-import copy
-import pickle
 
 import pytest
 from tests.client.core.fake_cluster import FakeCluster
@@ -78,14 +76,6 @@ async def test_close_ends_calls(cluster):
     await clerk.close()
     with pytest.raises(OutcomeUnknownError, match="closed"):
         await write
-
-
-@on_both_loops
-async def test_unused_clerk_can_be_copied():  # as `dataclasses.asdict` does with its fields
-    clerk = AsyncClerk("127.0.0.1:1")
-    await copy.deepcopy(clerk).close()
-    await pickle.loads(pickle.dumps(clerk)).close()
-    await clerk.close()
 
 
 async def test_close_while_connecting():

@@ -380,7 +380,6 @@ async def test_pool_makes_a_plain_client_write_once(cluster, key, ours, theirs, 
 
 @pytest.mark.parametrize("module", [quorate.redis, quorate.redis.asyncio])
 async def test_pool_can_be_handled_like_that_of_redis_py(url, key, module):
-    """In 0.2.0, these names were redis-py's own classes."""
     first, changed = module.from_url(url), module.ConnectionPool.from_url(url)
     assert isinstance(first.connection_pool, module.ConnectionPool)
     assert isinstance(module.BlockingConnectionPool(), module.ConnectionPool)

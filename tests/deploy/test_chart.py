@@ -11,7 +11,6 @@ import pytest
 import yaml
 from scripts.manifests import CHART, HELM, ROOT, monitoring_copies, plain_manifests, restart_pods
 from tests.deploy.deployments import DEPLOY, DOCS, manifest, pods_of
-from tests.integration.compatibility.released import LEVEL_9, LEVEL_10, PREVIOUS
 from tests.support.eventually import HANG_S, eventually
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(not HELM, reason="there is no helm")]
@@ -122,10 +121,10 @@ def test_copy_works_twice_as_a_subchart(tmp_path):
     assert {name: both[name] for name in alone} == alone
 
 
-@pytest.mark.parametrize("release", [LEVEL_9, LEVEL_10, PREVIOUS])
-def test_reused_values_of_earlier_releases_are_enough(tmp_path, release):
+def test_reused_values_are_enough(tmp_path):
+    """With `--reuse-values`, a cluster keeps the values of 0.5.0 through all its upgrades."""
     chart = shutil.copytree(CHART, tmp_path / "chart")
-    show = ["git", "show", f"{release}:deploy/kubernetes/chart/values.yaml"]
+    show = ["git", "show", "0fe276a8:deploy/kubernetes/chart/values.yaml"]
     (chart / "values.yaml").write_bytes(subprocess.check_output(show, cwd=ROOT))
     for values in ({}, example()):
         assert render(values, chart) == render(values)

@@ -181,23 +181,12 @@ def test_an_upgrade_never_changes_the_directory(machine, former):
     assert f"with its data in {former}" in machine.accept(*NODE)
 
 
-def test_a_new_unit_never_gets_a_program_that_cannot_notify(machine):
-    machine.accept("proxy")
-    old = machine.add_build("echo '  --data-dir TEXT'")
-    assert "cannot notify" in machine.reject("program")
-    unit = machine.root / "etc/systemd/system/quorate-proxy.service"
-    machine.write(unit, unit.read_text().replace("Type=notify", "Type=exec"))
-    machine.accept("program")
-    assert machine.link.readlink() == old
-    assert "cannot notify" in machine.reject("proxy")
-
-
-def test_the_unit_of_a_second_cluster_needs_a_program_that_can_notify(machine):
+def test_a_program_is_tried_with_the_unit_of_a_second_cluster(machine):
     units = machine.root / "etc/systemd/system"
     shutil.copy(machine.checkout / "quorate@.service", units / "quorate-sessions@.service")
     (units / "multi-user.target.wants/quorate-sessions@1.service").symlink_to("unit")
-    machine.add_build("echo '  --data-dir TEXT'")
-    assert "cannot notify" in machine.reject("program")
+    machine.add_build("exit 1")
+    assert "would not start" in machine.reject("program")
 
 
 def test_the_installer_reads_the_configuration_as_the_node_does(machine):

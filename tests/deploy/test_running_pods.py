@@ -27,7 +27,7 @@ pytestmark = [
 ]
 
 COMMANDS_PAGE = "operate/deploy/container-commands.md"
-OLD, NEW = "0.6.0", yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
+OLD, NEW = "0.7.0", yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
 MACHINES = [f"machine-{number}" for number in range(1, 6)]
 ROLLOUT_S = 1000
 """Longer than the hook's own deadline."""

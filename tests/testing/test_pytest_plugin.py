@@ -40,7 +40,7 @@ import sys
 
 def test_modules():
     loaded = {name.removeprefix("quorate.") for name in sys.modules if name.startswith("quorate.")}
-    assert loaded == {"compilation", "old_paths", "testing", "testing.pytest_plugin"}
+    assert loaded == {"compilation", "testing", "testing.pytest_plugin"}
     import quorate.protocol.addresses
     assert "@pytest_ar" not in vars(quorate.protocol.addresses)
 """

@@ -23,10 +23,9 @@ from quorate.client.connection.ask import (
     leader_among,
     read_status,
 )
-from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import MemberStatus, NodeStatus
 from quorate.runtime.net.connecting import is_port_closed
-from quorate.wire.cluster_identity import CLUSTER_QUERIES, ClusterIdentity, parse_identity_reply
+from quorate.wire.cluster_identity import IDENTITY_COMMAND, ClusterIdentity, parse_identity_reply
 
 _FOUNDED_TWICE = (
     ". If these nodes are meant to be one cluster, it was founded twice: `quorate explain` with "
@@ -210,11 +209,9 @@ async def _ask_cluster(server: str, access: Access) -> ClusterIdentity | None:
     connection = ServerConnection(server, access, timeout_s=_ANSWER_TIMEOUT_S)
     with contextlib.closing(connection), contextlib.suppress(NoAnswerError):
         await connection.open()
-        for command in CLUSTER_QUERIES:
-            connection.submit(command)
-            if not isinstance(reply := await connection.next_reply(), ErrorReply):
-                answer = parse_identity_reply(reply)
-                return None if answer is None else answer.cluster
+        connection.submit(IDENTITY_COMMAND)
+        if (answer := parse_identity_reply(await connection.next_reply())) is not None:
+            return answer.cluster
     return None
 
 

@@ -151,11 +151,6 @@ class Source:
         if not self.owns(key):
             raise _slots_have_moved(f"{self.address} has {named(key)} of another shard")
 
-    def allows(self, *arguments: bytes) -> bool:
-        """Runs a command to find out whether the user has permission for it."""
-        (reply,) = self.call([list(arguments)])
-        return not (isinstance(reply, Exception) and str(reply).startswith("NOPERM"))
-
     def info(self, section: bytes) -> dict[str, str]:
         return fields_of(self.ask(b"INFO", section))
 
@@ -365,7 +360,6 @@ class Shards:
         """The server whose address the operator specified."""
         self._sources = [given]
         self._layout: dict[str, frozenset[int]] = {}
-        self._only_counts_shards = False
 
     def __iter__(self) -> Iterator[Source]:
         return iter(self._sources)
@@ -386,10 +380,6 @@ class Shards:
         given = self._given
         given.connect()
         if not given.is_in_cluster:
-            return
-        if not given.allows(b"CLUSTER", b"SLOTS") and given.allows(b"CLUSTER", b"INFO"):
-            self._only_counts_shards = True  # which is enough for a single shard
-            self.check_slots()
             return
         shards, given_id = _shards_of(given), _own_line_of(given).node_id
         if (served := sum(len(shard.slots) for shard in shards)) < SLOTS:
@@ -428,21 +418,11 @@ class Shards:
 
     def check_slots(self) -> None:
         """Raises an error if any server reports a slot that is migrating or has a new master."""
-        if self._only_counts_shards:
-            _check_is_one_shard(self._given)
         for source in self._sources if self._layout else []:
             if moving := _own_line_of(source).moving_slots:
                 raise _slots_have_moved(f"{source.address} is moving slot {moving[0]}")
             if _layout_of(_shards_of(source)) != self._layout:
                 raise _slots_have_moved(f"{source.address} names other masters for some slots")
-
-
-def _check_is_one_shard(source: Source) -> None:
-    if fields_of(source.ask(b"CLUSTER", b"INFO")).get("cluster_size") not in {"0", "1"}:
-        raise ImportFailedError(
-            f"the source {source.address} is a node of a Redis Cluster with several shards: allow "
-            "its user +cluster|slots +cluster|nodes on each master"
-        )
 
 
 def _shards_of(source: Source) -> list[Shard]:

@@ -2,12 +2,9 @@
 
 import msgspec
 
-from quorate.codec.errors import DECODER_ERRORS
 from quorate.protocol.predecessor import Predecessor
 
 IDENTITY_COMMAND = b"QUORATE.IDENTITY"
-CLUSTER_QUERIES = (IDENTITY_COMMAND, b"QUORATE.CLUSTER", b"QUORATE.STATUS")
-"""Tried in order, until a node accepts one. Nodes of earlier releases report only the name."""
 _SHOWN_DIGITS = 8
 
 
@@ -57,15 +54,8 @@ class IdentityReply(msgspec.Struct, frozen=True):
     has_leader: bool = False
 
 
-class _Status(msgspec.Struct):
-    cluster_id: str
-
-
-_status_decoder = msgspec.json.Decoder(_Status)
-
-
 def parse_identity_reply(reply: object) -> IdentityReply | None:
-    """Parses the reply to one of the `CLUSTER_QUERIES`.
+    """Parses the reply to `IDENTITY_COMMAND`.
 
     Returns None for any other reply. A later release may append fields.
     """
@@ -76,21 +66,8 @@ def parse_identity_reply(reply: object) -> IdentityReply | None:
                 _text(name), _text(identity), bool(is_always_known), predecessors
             )
             return IdentityReply(cluster, bool(has_leader))
-        case [bytes(name), bytes(), int(), *_]:
-            return IdentityReply(ClusterIdentity(_text(name)))
-        case bytes(text):
-            try:
-                status = _status_decoder.decode(text)
-            except DECODER_ERRORS:
-                return None
-            return IdentityReply(ClusterIdentity(status.cluster_id))
         case _:
             return None
-
-
-def is_of_earlier_release(reply: object) -> bool:
-    """Whether the reply says that a cluster query is unknown, or not permitted for this user."""
-    return str(reply).removeprefix("ERR ").startswith(("unknown command", "NOPERM"))
 
 
 def _predecessor(pair: object) -> Predecessor | None:

@@ -84,28 +84,21 @@ def test_transaction_does_not_span_two_clusters():
         clerk.call(commit)
 
 
-def test_node_of_an_earlier_release_is_asked_for_the_name():
+def test_redis_at_the_address_of_a_node_is_skipped():
     clerk = connected_clerk()
     clerk.clusters["b:1"] = UNKNOWN
     clerk.call(get("k"))
     clerk.lost()
-    assert clerk.wait() == ["connect b:1"]
-    assert clerk.connected() == ["> QUORATE.LEADER", "> QUORATE.CLUSTER", "> QUORATE.LEADER"]
-    assert clerk.reply(b"b:1", [b"other", b"default", 1], b"b:1") == ["disconnect"]
+    assert run_until_output(clerk, {"b:1", "c:1"}) == ["> GET k"]
+    assert clerk.servers[clerk.connection] == "c:1"
 
 
-@pytest.mark.parametrize(("name", "lines"), [(b"own", ["> GET k"]), (b"other", ["disconnect"])])
-def test_node_of_the_first_release_has_the_name_in_its_status(name, lines):
-    clerk = ScriptedClerk()
-    clerk.clusters = {"a:1": [b"own", b"", 0, 1, []], "b:1": UNKNOWN}
+def test_redis_instead_of_a_cluster_is_an_error():
+    clerk = ScriptedClerk(["a:1"])
+    clerk.clusters["a:1"] = UNKNOWN
     clerk.call(get("k"))
-    clerk.connected()
-    clerk.reply(b"a:1")
-    clerk.lost()
-    clerk.wait()
-    clerk.connected()
-    assert clerk.reply(b"b:1", UNKNOWN) == ["> QUORATE.STATUS", "> QUORATE.LEADER"]
-    assert clerk.reply(b"b:1", b'{"id":2,"cluster_id":"%b"}' % name, b"b:1") == lines
+    assert "1 = NotExecutedError" in clerk.connected()
+    assert "a:1: it is not a Quorate node, but Redis" in str(clerk.errors[1])
 
 
 BY_NAME = ClusterIdentity("a")

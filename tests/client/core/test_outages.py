@@ -5,7 +5,6 @@ from tests.client.core.scripted_clerk import FIXED, SERVERS, ScriptedClerk
 
 from quorate.client.core.clerk.operations import get
 from quorate.client.core.outages import OutageWatch, advice_on, describe_failures
-from quorate.protocol.replies import ErrorReply
 
 SECOND = 1_000_000
 REFUSED = "Connection refused"
@@ -103,20 +102,6 @@ def test_clerk_warns_while_it_keeps_trying():
     assert not clerk.outages.notices
     clerk.reply(b"v")
     assert taken(clerk.outages)[0].startswith("a Quorate node serves again")
-
-
-def test_clerk_reads_from_redis_with_one_warning():
-    unknown = ErrorReply("ERR", "unknown command")
-    clerk = ScriptedClerk(["a:1"])
-    clerk.clusters["a:1"] = unknown
-    clerk.call(get("k"))
-    for _ in range(2):
-        clerk.connected()
-        assert clerk.reply(*[unknown] * 5)[-1] == "> GET k"
-        clerk.lost()
-        clerk.wait()
-    (warning,) = clerk.outages.notices
-    assert warning.startswith("a:1: it is not a Quorate node, but Redis")
 
 
 def test_advice_on_the_port_can_show_an_option_instead_of_python():

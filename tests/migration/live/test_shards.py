@@ -155,20 +155,6 @@ def test_one_shard_is_found_from_any_node(target, kind, given):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("shards", [1, 2])
-def test_permissions_for_release_0_2_are_enough_for_one_shard(target, shards):
-    with redis_cluster(shards) as nodes:
-        nodes[0].must("SET", "b", 1)
-        nodes[0].must("ACL", "SETUSER", "default", "-cluster", "+cluster|info", "-readonly")
-        with Import(nodes[0].url, target.servers, "--switch") as running:
-            if shards == 1:
-                running.succeeds()
-                assert target.must("GET", "b") == b"1"
-            else:
-                assert "+cluster|slots +cluster|nodes" in running.error()
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("shards", [1, 2])
 @pytest.mark.parametrize("how", ["begun", "moved"])
 def test_import_stops_when_a_slot_moves(target, shards, how):
     with redis_cluster(shards, spares=2 - shards) as (one, other):

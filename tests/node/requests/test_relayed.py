@@ -21,8 +21,8 @@ def replies(cluster, *commands, wait=0):
     [
         ((9, "QUORATE.STATUS"), "there is no member 9"),
         (("x", "QUORATE.STATUS"), "member is not a whole number"),
-        ((2, "GET", "k"), "QUORATE.STATUS are passed on, not 'GET'"),
-        ((2, "QUORATE.ASK", 3, "QUORATE.STATUS"), "are passed on, not 'QUORATE.ASK'"),
+        ((2, "GET", "k"), "does not relay 'GET'"),
+        ((2, "QUORATE.ASK", 3, "QUORATE.STATUS"), "does not relay 'QUORATE.ASK'"),
         ((2, "QUORATE.STATUS", "x"), "wrong number of arguments for 'quorate.status' command"),
     ],
 )

@@ -22,7 +22,7 @@ from quorate.client.core.outages import advice_on
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import ErrorReply, SimpleString
 from quorate.runtime.net.connecting import connect_blocking
-from quorate.wire.cluster_identity import CLUSTER_QUERIES, parse_identity_reply
+from quorate.wire.cluster_identity import IDENTITY_COMMAND, parse_identity_reply
 from quorate.wire.errors import ProtocolError
 
 _MAX_ATTEMPTS = 3  # if the connection is lost each time
@@ -272,10 +272,9 @@ class ShellSession:
 
     def _check_cluster(self, connection: ShellConnection) -> None:
         """Closes the connection and raises `PermissionError` if it leads to another cluster."""
-        replies = map(connection.call, () if connection.needs_login else CLUSTER_QUERIES)
-        answer = parse_identity_reply(
-            next((r for r in replies if not isinstance(r, ErrorReply)), None)
-        )
+        if connection.needs_login:
+            return
+        answer = parse_identity_reply(connection.call(IDENTITY_COMMAND))
         if answer is not None and not self._pin.admits(answer.cluster):
             connection.close()
             raise PermissionError(

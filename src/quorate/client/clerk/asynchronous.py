@@ -18,14 +18,12 @@ from quorate.client.clerk.locks.keepers import AsyncKeeper
 from quorate.client.clerk.subscriptions import AsyncSubscription
 from quorate.client.clerk.transactions import AsyncTransaction, run_async_transaction
 from quorate.client.clerk.waiting import AsyncWaits
-from quorate.client.connection.access import Access
 from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.waiting import subscribe_commands
 from quorate.client.core.coordination.contender import lock_terms
 from quorate.client.core.engine.deadlines import deadline_after, seconds_until
 from quorate.client.core.engine.route import Route
-from quorate.client.core.settings import ClerkSettings
 from quorate.client.drivers.asynchronous import AsyncDriver
 from quorate.client.drivers.dialer import Dialer
 from quorate.runtime.clock import monotonic_us
@@ -50,24 +48,11 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
     call has the same effect as a timeout.
     """
 
-    def _start(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
-        super()._start(servers, access, settings)
-        self._arguments = servers, access, settings
-
     def _make_drivers(self, route: Route, dialer: Dialer) -> None:
         new_core = partial(ClerkCore, route, random.SystemRandom())
         self._driver = AsyncDriver(new_core, dialer, route.cluster)
         self._waiting = AsyncWaits(self._driver, route, dialer)
         self._keeper = AsyncKeeper(route, dialer)
-
-    def __getstate__(self) -> dict[str, Any]:
-        """Omits the drivers, so that a copy gets its own connections and sessions."""
-        drivers = {"_driver", "_waiting", "_keeper"}
-        return {name: value for name, value in vars(self).items() if name not in drivers}
-
-    def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update(state)
-        self._start(*self._arguments)
 
     @staticmethod
     def _executing(build: Builder) -> Callable[..., Any]:

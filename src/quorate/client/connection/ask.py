@@ -15,7 +15,6 @@ from quorate.client.connection.asynchronous import AsyncConnection
 from quorate.client.core.errors import access_error_of
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
-from quorate.runtime.clock import wall_clock_ms
 from quorate.wire.cluster_identity import ClusterIdentity
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import ReceivedReply, encode_command
@@ -209,13 +208,9 @@ async def ask_status(
 def parse_status(reply: bytes) -> NodeStatus | None:
     """Decodes an answer to `QUORATE.STATUS`; returns None if it is not a status."""
     try:
-        status = _decode_status(reply)
+        return _decode_status(reply)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return None
-    # An earlier release reports no Unix time.
-    if status.findings is None and status.certificates:
-        return msgspec.structs.replace(status, clock_ms=wall_clock_ms())
-    return status
 
 
 async def ask_statuses(

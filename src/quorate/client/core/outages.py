@@ -46,7 +46,6 @@ class OutageWatch:
         self._port_example = port_example
         self.notices: deque[str] = deque(maxlen=_MAX_NOTICES)
         self.lost_elements = 0
-        self._redis_addresses: set[str] = set()
         # The time and message of the last failure at each address.
         self._failures: dict[str, tuple[int, str]] = {}
         self._served_at = 0
@@ -55,13 +54,6 @@ class OutageWatch:
 
     def note_failure(self, address: str, failure: object, now: int) -> None:
         self._failures[address] = now, str(failure)
-
-    def note_redis(self, address: str) -> None:
-        """Warns once about a server that answers a Clerk's reads, but is not a Quorate node."""
-        if address not in self._redis_addresses:
-            self._redis_addresses.add(address)
-            advice = advice_on({address: IS_REDIS})
-            self.notices.append(f"{address}: {IS_REDIS}, so a Clerk can only read there. {advice}")
 
     def note_lost_element(self, cause: object) -> None:
         self.lost_elements += 1

@@ -182,10 +182,7 @@ def ask(context: NodeContext, member: bytes, *call: bytes) -> RelayedCommand:
     number = parse_number(member, "member", least=1)
     command = context.parser.find_checked([*call])
     if Trait.RELAYED not in command.traits:
-        raise RefusedError(  # the text is released, and so names only the commands of 0.2.0
-            "only QUORATE.LEVEL, QUORATE.MEMBER and QUORATE.STATUS are passed on, not "
-            f"'{printable(call[0])}'"
-        )
+        raise RefusedError(f"QUORATE.ASK does not relay '{printable(call[0])}'")
     if Trait.AUDITED in command.traits:
         context.audit()
     login = context.state.login

@@ -125,10 +125,7 @@ class OpenTransaction:
             raise RefusedError(failure or f"{ABORTED}: WATCH had no answer", code="EXECABORT")
 
     def exec_command(self, link_database: int) -> Words:
-        """Builds `QUORATE.EXEC`.
-
-        It uses the `DATABASES` option only if needed, because nodes of earlier releases reject it.
-        """
+        """Builds `QUORATE.EXEC`, with the `DATABASES` option if it spans several databases."""
         watched = self._state.watched.values()
         is_across = self.queue.selected is not None or any(
             each.database != link_database for each in watched

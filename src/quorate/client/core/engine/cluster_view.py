@@ -15,12 +15,7 @@ from quorate.client.core.engine.cluster_pin import ClusterSearch
 from quorate.client.core.engine.interface import Arguments
 from quorate.client.core.engine.route import MemberList, Route, address_or_none, addresses_in
 from quorate.client.core.engine.server_choice import ServerChoice
-from quorate.wire.cluster_identity import (
-    CLUSTER_QUERIES,
-    ClusterIdentity,
-    IdentityReply,
-    parse_identity_reply,
-)
+from quorate.wire.cluster_identity import IDENTITY_COMMAND, IdentityReply, parse_identity_reply
 from quorate.wire.resp_client import ReceivedReply
 
 
@@ -38,9 +33,7 @@ class ClusterQuery:
         return self._arguments
 
 
-IDENTITY_QUERIES: Final = [ClusterQuery(command) for command in CLUSTER_QUERIES]
-"""The ways to ask which cluster a node belongs to. All but the first are for earlier releases."""
-IDENTITY_QUERY: Final = IDENTITY_QUERIES[0]
+IDENTITY_QUERY: Final = ClusterQuery(IDENTITY_COMMAND)
 LEADER_QUERY: Final = ClusterQuery(b"QUORATE.LEADER")
 SERVERS_QUERY: Final = ClusterQuery(b"QUORATE.SERVERS")
 USER_QUERY: Final = ClusterQuery(b"QUORATE.CLUSTER")
@@ -78,7 +71,7 @@ class ClusterView:
         """The generation of the pin that the members in `_servers` belong to. It lags behind the
         pin between a switch to another cluster and `forget_predecessor`."""
         self._awaits_identity = False
-        """Whether the cluster has no identity yet, although its nodes support reporting one."""
+        """Whether the cluster has no identity yet. It may gain one when its level is raised."""
         self._seen_members = MemberList()
         """The shared member list, when this core last read or wrote it."""
         self._seen_choice = ""
@@ -107,12 +100,6 @@ class ClusterView:
         return self._route.cluster.identity is not None
 
     @property
-    def required_identity(self) -> ClusterIdentity | None:
-        """The client's cluster, if all its nodes report it; None if a node need not report one."""
-        own = self._route.pin.cluster
-        return own if own is not None and own.is_always_known else None
-
-    @property
     def is_outdated(self) -> bool:
         """Whether the client has switched clusters, and `forget_predecessor` is still due."""
         return self._generation != self._route.pin.generation
@@ -122,15 +109,13 @@ class ClusterView:
         shared = self._route.cluster
         self._route.pin.suggest(shared.identity, shared.found_at)
 
-    def check_identity(
-        self, server: str, query: ClusterQuery, answer: IdentityReply, now: int
-    ) -> str | None:
+    def check_identity(self, server: str, answer: IdentityReply, now: int) -> str | None:
         """Returns why a node with this identity must not be used; None if it may be.
 
         If the client's cluster is gone, this may switch the pin to the node's cluster.
         """
         objection = self._cluster_search.objection(server, answer, self._servers.known, now)
-        if objection is None and query is IDENTITY_QUERY:
+        if objection is None:
             self._awaits_identity = not answer.cluster.identity
         return objection
 

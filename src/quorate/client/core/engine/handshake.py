@@ -9,10 +9,6 @@ The client sends the whole handshake at once, so it normally takes one round tri
 No request of the application is sent before the handshake is complete. If the login failed, the
 node would execute such a request as the default user.
 
-A node of an earlier release does not know the identity query. The client then asks with the next of
-the `IDENTITY_QUERIES`. It also discards the replies to step 3 and repeats that step, because it
-must not learn members or a leader from a node whose cluster it has not checked.
-
 This module does not know about timeouts or about other connections.
 """
 
@@ -22,7 +18,6 @@ from typing import Final, NamedTuple
 
 from quorate.client.core.engine.cluster_pin import HAS_NO_DATA
 from quorate.client.core.engine.cluster_view import (
-    IDENTITY_QUERIES,
     IDENTITY_QUERY,
     LEADER_QUERY,
     USER_QUERY,
@@ -41,10 +36,10 @@ from quorate.client.core.errors import (
 from quorate.client.core.outages import IS_REDIS, advice_on
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
-from quorate.wire.cluster_identity import is_of_earlier_release, parse_identity_reply
+from quorate.wire.cluster_identity import parse_identity_reply
 from quorate.wire.resp_client import ReceivedReply
 
-_TOO_OLD: Final = (
+_LEVEL_TOO_LOW: Final = (
     f"this client needs a Quorate cluster of level {Since.BATCH_SESSIONS} or later: upgrade all "
     "nodes, and run `quorate member raise-level`"
 )
@@ -55,8 +50,6 @@ class HandshakeStage(enum.Enum):
 
     SETUP = enum.auto()
     IDENTITY = enum.auto()
-    DISCARDING = enum.auto()
-    """A query that followed an identity query which the node did not support."""
     ROUTING = enum.auto()
     """A query of step 3. The node has passed the identity check."""
 
@@ -79,21 +72,15 @@ class HandshakeFailed(NamedTuple):
     in the same way. None if the failure may be temporary."""
 
 
-class AskAgain(NamedTuple):
-    """The handshake needs another round trip, with these requests."""
-
-    requests: list[Arguments]
-
-
-HandshakeEvent = HandshakeComplete | HandshakeFailed | AskAgain | None
+HandshakeEvent = HandshakeComplete | HandshakeFailed | None
 
 
 class Handshake:
     """Interprets the replies to one handshake, and passes what it learns to the `ClusterView`.
 
-    The node's replies are due in this order: those to `_setup`, the `_replies_to_discard`, and
-    those to `_queries`. The last query is always `LEADER_QUERY`, and its reply completes the
-    handshake. The object must not be used after the handshake has completed or failed.
+    The node answers `_setup` first, and then `_queries`. The last query is always `LEADER_QUERY`,
+    and its reply completes the handshake. The object must not be used after the handshake has
+    completed or failed.
     """
 
     def __init__(
@@ -104,7 +91,6 @@ class Handshake:
         self._view = view
         self._setup = deque(setup)
         """The setup commands that have no reply yet."""
-        self._replies_to_discard = 0
         self._queries = deque([IDENTITY_QUERY, *view.routing_queries()])
         """The queries that have no reply yet."""
         self._required = ClusterQuery(route.required) if route.required else None
@@ -119,9 +105,7 @@ class Handshake:
     def stage(self) -> HandshakeStage:
         if self._setup:
             return HandshakeStage.SETUP
-        if self._replies_to_discard:
-            return HandshakeStage.DISCARDING
-        if self._queries[0] in IDENTITY_QUERIES:
+        if self._queries[0] is IDENTITY_QUERY:
             return HandshakeStage.IDENTITY
         return HandshakeStage.ROUTING
 
@@ -136,11 +120,9 @@ class Handshake:
             return self._rejected(reply)
         if stage is HandshakeStage.SETUP:
             return self._setup_answered(self._setup.popleft(), reply)
-        if stage is HandshakeStage.DISCARDING:
-            self._replies_to_discard -= 1
-            return None
         if stage is HandshakeStage.IDENTITY:
-            return self._identity_answered(self._queries.popleft(), reply, now)
+            self._queries.popleft()
+            return self._identity_answered(reply, now)
         return self._routing_answered(self._queries.popleft(), reply)
 
     def _setup_answered(self, command: Arguments, reply: ReceivedReply) -> HandshakeEvent:
@@ -151,42 +133,20 @@ class Handshake:
             return None
         return self._rejected(reply)
 
-    def _identity_answered(
-        self, query: ClusterQuery, reply: ReceivedReply, now: int
-    ) -> HandshakeEvent:
+    def _identity_answered(self, reply: ReceivedReply, now: int) -> HandshakeEvent:
         self._view.inherit_pin()
         answer = parse_identity_reply(reply)
         if answer is not None:
-            objection = self._view.check_identity(self._server, query, answer, now)
+            objection = self._view.check_identity(self._server, answer, now)
             return None if objection is None else HandshakeFailed(objection)
         if reply is None:
             return HandshakeFailed(HAS_NO_DATA)
-        if not is_of_earlier_release(reply):
-            is_error = isinstance(reply, ErrorReply)
-            return HandshakeFailed(str(reply) if is_error else "it names no cluster")
-        if query is not IDENTITY_QUERIES[-1]:
-            self._replies_to_discard = len(self._queries)
-            self._queries.appendleft(IDENTITY_QUERIES[IDENTITY_QUERIES.index(query) + 1])
-            return AskAgain(self.requests())
-        if "unknown command" in str(reply):  # every release of Quorate knows the last query
-            return self._found_redis()
-        # The node is of an earlier release, and does not allow this user to ask for its status.
-        own = self._view.required_identity
-        if own is None:
-            return None
-        return HandshakeFailed(
-            f"it is of an earlier release, so it does not belong to cluster {own}"
-        )
-
-    def _found_redis(self) -> HandshakeEvent:
-        server = self._server
-        if self._view.needs_batches:
-            advice = advice_on({server: IS_REDIS})
-            return self._lacks_batches(IS_REDIS, f"{server}: {IS_REDIS}. {advice}")
-        if self._view.required_identity is not None:
-            return HandshakeFailed(IS_REDIS)
-        self._route.cluster.outages.note_redis(server)  # release 0.2 let a Clerk read from Redis
-        return None
+        if not isinstance(reply, ErrorReply):
+            return HandshakeFailed("it names no cluster")
+        if _is_unknown_command(reply):
+            advice = advice_on({self._server: IS_REDIS})
+            return self._unsuitable(IS_REDIS, f"{self._server}: {IS_REDIS}. {advice}")
+        return HandshakeFailed(str(reply))
 
     def _routing_answered(self, query: ClusterQuery, reply: ReceivedReply) -> HandshakeEvent:
         if query is LEADER_QUERY:
@@ -196,14 +156,14 @@ class Handshake:
                 return HandshakeFailed(str(reply), CommandError(f"{self._server}: {reply}"))
             return None
         if query is USER_QUERY and isinstance(reply, ErrorReply):
-            if is_of_earlier_release(reply):
-                return self._lacks_batches(_TOO_OLD, _TOO_OLD)
+            if _is_unknown_command(reply):
+                return self._unsuitable(_LEVEL_TOO_LOW, _LEVEL_TOO_LOW)
             return self._rejected(reply)
         self._is_removed = self._view.learn_members(query, reply, at=self._server)
         return None
 
-    def _lacks_batches(self, reason: str, message: str) -> HandshakeFailed:
-        """Fails on a server without batch sessions. In a known cluster, it may just be behind."""
+    def _unsuitable(self, reason: str, message: str) -> HandshakeFailed:
+        """Fails on a server that lacks a command. If the cluster is known, a retry may succeed."""
         if self._view.has_cluster_answered:
             return HandshakeFailed(reason)
         return HandshakeFailed(reason, NotExecutedError(message))
@@ -222,6 +182,10 @@ class Handshake:
 def _denies_access(error: ErrorReply) -> bool:
     """Whether the node wants a login or TLS. A missing permission concerns only one command."""
     return access_error_of(error) not in {None, NoPermissionError}
+
+
+def _is_unknown_command(error: ErrorReply) -> bool:
+    return error.text.startswith("unknown command")
 
 
 def _is_bad_setting(error: ErrorReply) -> bool:

@@ -34,7 +34,6 @@ from quorate.client.core.engine.cluster_view import ClusterView
 from quorate.client.core.engine.deadlines import NEVER
 from quorate.client.core.engine.failures import FailureLog
 from quorate.client.core.engine.handshake import (
-    AskAgain,
     Handshake,
     HandshakeComplete,
     HandshakeFailed,
@@ -244,9 +243,6 @@ class NodeSearch:
             )
         if isinstance(event, HandshakeFailed):
             chosen = self._fail(attempt, event.reason, event.rejection, now)
-        elif isinstance(event, AskAgain):
-            attempt.deadline += self._route.settings.connect_timeout_us
-            self._orders.send_all(number, event.requests)
         if stage is HandshakeStage.IDENTITY and self._route.pin.generation != generation:
             # The client has switched to this node's cluster. Other attempts may lead to the old
             # cluster, and may have passed their identity check already.

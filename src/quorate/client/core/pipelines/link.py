@@ -82,8 +82,6 @@ Slow writes are then sent one at a time, and quick ones in short runs (`LinkRequ
 _MAX_SLOW_SCRIPTS: Final = 64
 _SLOW_SCRIPTS_US: Final = 1_000_000
 """The link then asks the node again, because a script may have become quick."""
-_NO_OPTIONS: Final = "the number of words"
-"""Is part of the error with which a node of an earlier release rejects `QUICK` and `NOWAIT`."""
 _COSTS: Final = "".join(Cost)
 
 
@@ -134,8 +132,6 @@ class _MergedBatch:
         """The sequence number of the first unanswered command."""
         self.is_in_flight = False
         self.is_in_doubt = False
-        self.has_option = False
-        """Whether it was last sent with `QUICK` or `NOWAIT`."""
 
 
 def _may_be_executed(batch: _MergedBatch | None) -> bool:
@@ -162,7 +158,6 @@ class CommandLink(RoutedCore):
         self._slow_scripts: set[tuple[bytes, int]] = set()
         self._slow_scripts_until = 0
         self._slow_retry_at: int | None = None
-        self._without_options: int | None = None  # a connection to an earlier release
         self._batches: list[_MergedBatch] = []
         self._postponed: list[LinkRequest] = []  # put-backs to retry at `_resume_at`
         self._resume_at: int | None = None  # no session is opened before this time either
@@ -448,7 +443,7 @@ class CommandLink(RoutedCore):
         if isinstance(sent, _Sending):
             is_final = self._sending_refused(sent, reply)
         elif isinstance(sent, _MergedBatch):
-            is_final = self._batch_refused(connection, sent, reply)
+            is_final = self._batch_refused(sent, reply)
         else:
             is_final = self._opening_refused(refusal)
         if not is_final:
@@ -480,14 +475,11 @@ class CommandLink(RoutedCore):
             return False
         return True
 
-    def _batch_refused(self, connection: int, batch: _MergedBatch, reply: object) -> bool:
+    def _batch_refused(self, batch: _MergedBatch, reply: object) -> bool:
         refusal, batch.is_in_flight = value_of(reply), False
         match meaning_of(refusal.code):
             case Meaning.TRY_LATER if is_slow_write(refusal):
                 self._batch_returned(batch, refusal.text.rpartition(" ")[2])
-            case Meaning.INVALID if batch.has_option and _NO_OPTIONS in refusal.text:
-                self._without_options = connection
-                self._review(batch)
             case Meaning.SESSION_EXPIRED:
                 batch.lender = IdleSessions()  # a throwaway pool, so the session is not reused
                 if batch.is_in_doubt:
@@ -836,9 +828,7 @@ class CommandLink(RoutedCore):
         session, batch.is_in_flight = batch.session, True
         words = [b"QUORATE.BATCH", session.id, session.token, b"%d" % batch.seq]
         is_put_back = batch.requests[0].is_put_back and self._connections.is_recovering
-        has_options = self._connections.current_number != self._without_options
-        batch.has_option = has_options and not is_put_back
-        if batch.has_option:
+        if not is_put_back:
             # If the rest of a split batch is slow, it must make room for quick batches.
             may_return = not batch.is_in_doubt or batch.requests[0].was_split
             words.append(b"QUICK" if may_return and batch.queue is self._quick else b"NOWAIT")
