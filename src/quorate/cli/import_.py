@@ -26,13 +26,17 @@ from quorate.cli.common.cluster_options import (
     cluster_options,
     servers_to_change,
     uses_default_servers,
-    with_password_from,
 )
 from quorate.cli.common.parameters import Directory, Seconds, Size, is_typed
 from quorate.cli.common.terminal import ProgressLine, is_in_background
 from quorate.cli.environment import SOURCE_PASSWORD_VARIABLE
 from quorate.cli.shell.text import as_word
-from quorate.client.connection.access import Access, client_context, read_password
+from quorate.client.connection.access import (
+    Access,
+    client_context,
+    password_in_variable,
+    read_password,
+)
 from quorate.migration.check.migration import MigrationCheck
 from quorate.migration.check.report import CheckReport
 from quorate.migration.deadlines import check_date, warn_if_own_clock_differs
@@ -395,10 +399,8 @@ def _source_of(server: Server, options: dict[str, Any]) -> Source:
         password = None if password_file is None else read_password(password_file)
     except ValueError as error:
         raise CommandFailure(str(error), ExitStatus.USAGE) from None
-    access = Access(options["source_user"] or server.user, password, context)
-    if password is None:
-        access = with_password_from(SOURCE_PASSWORD_VARIABLE, access, [server.address])
-    return Source(server.address, access)
+    password = password or password_in_variable(SOURCE_PASSWORD_VARIABLE)
+    return Source(server.address, Access(options["source_user"] or server.user, password, context))
 
 
 def _refuse_options(names: list[str]) -> None:

@@ -127,8 +127,8 @@ def test_pipe_is_read(data):
 OTHERS = {
     "empty": (b"", "source is empty"),
     "rdb": (gzip.compress(RDB), "RDB file of Redis, compressed with gzip: `quorate import`"),
-    "error page": (b"<?xml version='1.0'?><Error>", "an XML document: a download"),
-    "encrypted": (b"age-encryption.org/v1\n", "decrypt it"),
+    "error page": (b"<?xml version='1.0'?><Error>", "is not a Quorate backup; it is text"),
+    "encrypted": (b"age-encryption.org/v1\n\1\2", "it is encrypted, or"),
     "cut off": (gzip.compress(BACKUP)[:-9], "its gzip data is damaged or cut off"),
     "cut off, then compressed": (gzip.compress(BACKUP[:600]), "ends too early"),
     "tar of Redis": (tar({"redis/dump.rdb": RDB}), "source/redis/dump.rdb is an RDB file"),
@@ -137,7 +137,7 @@ OTHERS = {
     "folder of backups": ({"b.tar": BACKUP}, "source/b.tar is a backup of Quorate"),
     "folder too high": (below("data", NODE), "further down: give "),
     "no identity": ({"0000000001.wal": NODE["0000000001.wal"]}, "but no identity.json"),
-    "encrypted log": (NODE | {"0000000002.wal.age": b"age-encryption.org/"}, "decrypt it"),
+    "encrypted log": (NODE | {"0000000002.wal.age": b"\1\2"}, "2.wal.age is encrypted"),
     "damaged log in a tar file": (
         tar(NODE | {"0000000001.wal": b"x" * 999}),
         "source/0000000001.wal is damaged",
@@ -164,4 +164,4 @@ def test_restore_keeps_out_of_a_node_with_compressed_files(tmp_path):
 def test_recover_names_what_it_cannot_change_in_place(tmp_path, source):
     path = save(tmp_path / "source", source)
     text = error_of(quorate("recover", f"--data-dir={path}", "--id=1"))
-    assert any(advice in text for advice in ("`quorate restore`", "`gunzip`", f"give {path}/a"))
+    assert any(advice in text for advice in ("is a file", "`gunzip`", f"give {path}/a"))

@@ -133,10 +133,8 @@ def test_members_from_the_environment(config_file, monkeypatch):
         ('initialize = "c"', "unknown field `initialize`"),
         ('id = "1"', r"Expected `int.*\$\.id"),
         ("id = ", "is not TOML: Invalid value"),
-        ("id =\u00a01", r"is not TOML: .*\. Line 1 contains a no-break space: replace it"),
-        ("\ndata_dir = \u201cd\u201d", r"\. Line 2 contains a left double quotation mark: repl"),
-        ("port 6379\nappendonly yes\n", "is not TOML: it is a configuration file of Redis"),
-        ("$ANSIBLE_VAULT;1.1;AES256\n", "is not TOML: it is encrypted with Ansible Vault"),
+        ("\ndata_dir = \u201cd\u201d", r"at line 2, column 12.* with plain quotes"),
+        pytest.param("#" * 2**20 + "\n", "it has more than 1 MiB", id="too large"),
         # These caused tracebacks: tomllib passes on errors of Python's own parsers.
         ("id = " + "1" * 5000, "is not TOML: Exceeds the limit"),
         ("id = " + "[" * 100_000, "is not TOML: maximum recursion depth"),
@@ -175,8 +173,8 @@ def test_an_unsupported_encoding(config_file):
     with pytest.raises(CommandFailure) as caught:
         options("--config", str(config_file))
     assert str(caught.value) == (
-        f"cannot read the configuration file {config_file}, line 2: byte 0xE4 at column 15 is not "
-        "UTF-8, the encoding of this file: save it as UTF-8"
+        f"cannot read the configuration file {config_file}: it is not text in UTF-8 or UTF-16: "
+        "save it as UTF-8"
     )
     assert caught.value.status is ExitStatus.USAGE
 

@@ -100,7 +100,7 @@ def test_page_that_cannot_be_written(quorate, tmp_path):
         assert b"choose another file with --html" in ended.stderr
 
 
-@pytest.mark.parametrize("content", [b"", b"\n \r\n", b"\xef\xbb\xbf", b"\x1a"])
+@pytest.mark.parametrize("content", [b"", b"\n \r\n", b"\xef\xbb\xbf"])
 def test_empty_history_is_an_error(quorate, content):
     ended = quorate("check", "-", stdin=content)
     assert (ended.returncode, ended.stdout) == (2, b"")
@@ -132,7 +132,7 @@ def test_output_fits_any_encoding(encoding):
         lambda text: text.encode("utf-32"),
         lambda text: text.replace("\n", "\r\n").encode(),
         lambda text: text.replace("\n", "\r").encode(),
-        lambda text: f"\n{text}\n\n  \n\x1a".encode(),
+        lambda text: f"\n{text}\n\n  \n".encode(),
     ],
 )
 def test_text_encodings_are_recognized(quorate, tmp_path, save):
@@ -143,14 +143,13 @@ def test_text_encodings_are_recognized(quorate, tmp_path, save):
     assert ended.stdout.startswith(b"ok: linearizable; 3 operations")
 
 
-def test_line_in_other_encoding_is_named(quorate, tmp_path):
+def test_other_encoding_is_rejected(quorate, tmp_path):
     path = tmp_path / "saved.jsonl"
     lines = [*GOOD, line("put", "E", 5, 6).replace("E", "é")]
     path.write_bytes("\n".join(lines).encode("latin-1"))
     ended = quorate("check", path)
     assert (ended.returncode, ended.stdout) == (2, b"")
-    assert f"{path}, line 4: byte 0xE9 at column ".encode() in ended.stderr
-    assert b"is not UTF-8, the encoding of this file: save it as UTF-8" in ended.stderr
+    assert f"{path}: it is not text in UTF-8 or UTF-16".encode() in ended.stderr
 
 
 def test_compressed_history_is_read(quorate):

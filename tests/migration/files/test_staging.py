@@ -80,7 +80,7 @@ def test_zip_is_read_from_a_pipe_through_a_program(run, target):
         ("job.tgz", gzip.compress(tar_of(DIRECTORY))[:-3], "its gzip data is damaged or cut off"),
         ("job.tar", tar_of({"1/dump.rdb": DUMP, "2/dump.rdb": DUMP}), "(1/dump.rdb, 2/dump.rdb)"),
         ("job.tar", tar_of(WITHOUT_BASE), "job.tar/appendonlydir/appendonly.aof.1.base.rdb, which"),
-        ("job.zip", zip_of({"a": b"a", "dump.age": b"age-encryption.org/"}), "`age --decrypt`"),
+        ("job.zip", zip_of({"a": b"a", "dump.age": b"\1\2"}), "'dump.age' is encrypted"),
         ("appendonly.aof.1.incr.aof.gz", gzip.compress(INCR), "only one of the append-only files"),
         ("job.tar", tar_of({"dump.rdb": DUMP * 100}), "raise --spool-limit"),
     ],

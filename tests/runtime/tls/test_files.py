@@ -1,7 +1,6 @@
 """Nodes and clients read files for TLS in every usual form, and name the mistake in the others."""
 
 import base64
-import gzip
 import json
 import os
 import ssl
@@ -166,10 +165,8 @@ REQUEST = x509.CertificateSigningRequestBuilder(NODE[0].subject).sign(NODE.key, 
         ({"key": ROOT.key_bytes()}, "is not the key of"),
         ({"key": NODE.key_bytes(DER, encryption=LOCKED)}, "has a pass phrase"),
         ({"key": NODE.key_bytes(form=TRADITIONAL, encryption=LOCKED)}, "has a pass phrase"),
-        ({"key": b"$ANSIBLE_VAULT;1.1;AES256\n6231"}, "encrypted with Ansible Vault"),
         ({"ca": b"\n"}, "it is empty"),
-        ({"ca": b"<html><body>404"}, "an HTML page"),
-        ({"ca": gzip.compress(pem(ROOT))}, "compressed with gzip"),
+        ({"ca": b"<html><body>404"}, "neither PEM, DER nor PKCS#12"),
         ({"ca": b"\xfe\xed\xfe\xed\0\0\0\2"}, "a Java keystore"),
         ({"ca": b"#" + pem(ROOT)}, "holds no certificate"),
         ({"ca": b"REVOKED " + pem(ROOT)}, "holds no certificate"),

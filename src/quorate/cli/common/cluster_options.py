@@ -10,7 +10,6 @@ import asyncio
 import codecs
 import contextlib
 import functools
-import os
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -36,7 +35,6 @@ from quorate.client.connection.access import (
     password_in_variable,
     read_password,
 )
-from quorate.client.connection.ask import AccessRefusedError, NoAnswerError, ServerConnection
 from quorate.client.connection.environment import PASSWORD_VARIABLE, SERVERS_VARIABLE, tls_files
 from quorate.client.core.urls import Urls, parse_urls
 from quorate.protocol.addresses import DEFAULT_PORT, DEFAULT_SERVERS, is_loopback, parse_address
@@ -123,11 +121,10 @@ def cluster_options(command: Callable[..., Any], *, unless: str = "") -> Callabl
             password = None if password_file is None else read_password(password_file)
         except ValueError as error:
             raise CommandFailure(str(error), ExitStatus.USAGE) from error
+        password = password or password_in_variable(PASSWORD_VARIABLE)
         access = access_to(servers, user, password, context)
-        if password is None:
-            access = with_password_from(PASSWORD_VARIABLE, access, servers.servers)
         _warn_if_no_default_node_runs()
-        with _noting_spaces(access.password):
+        with _noting_invisible_characters(access.password):
             return command(servers=servers.servers, access=access, **others)
 
     for name, settings in reversed(_OPTIONS.items()):
@@ -202,44 +199,13 @@ def servers_to_change(servers: tuple[str, ...], access: Access) -> tuple[str, ..
 
 
 @contextlib.contextmanager
-def _noting_spaces(password: bytes | None) -> Iterator[None]:
-    """Adds a likely cause to the error about a wrong password, since editors hide such spaces."""
+def _noting_invisible_characters(password: bytes | None) -> Iterator[None]:
+    """Adds a likely cause to the error about a wrong password, which an editor would not show."""
     try:
         yield
     except CommandFailure as failure:
-        if password is None or password == password.strip() or "WRONGPASS" not in str(failure):
+        is_plain = password is None or password == password.removeprefix(codecs.BOM_UTF8).strip()
+        if is_plain or "WRONGPASS" not in str(failure):
             raise
-        cause = "The password starts or ends with a space, which counts as a part of it"
+        cause = "The password starts or ends with a space or byte-order mark, which is a part of it"
         raise CommandFailure(f"{failure}. {cause}", failure.status) from failure
-
-
-def with_password_from(variable: str, access: Access, servers: Sequence[str]) -> Access:
-    """Adds the password from an environment variable to `access`, unless it is empty or unset.
-
-    Such a variable is often filled from a file, whose trailing newline is normally not part of the
-    password. But the server may have been configured from the same variable, including the newline
-    or a byte-order mark, because Redis takes `requirepass` literally. If the variable contains such
-    characters, each variant is tried against a server.
-    """
-    password = password_in_variable(variable)
-    if password is None:
-        return access
-    literal = os.environ[variable].encode(errors="surrogateescape")
-    spellings = dict.fromkeys((password, password.removeprefix(codecs.BOM_UTF8), literal))
-    logins = [Access(access.username, spelling, access.tls) for spelling in spellings]
-    if len(logins) == 1:
-        return logins[0]
-    return asyncio.run(_first_accepted(logins, servers))
-
-
-async def _first_accepted(logins: Sequence[Access], servers: Sequence[str]) -> Access:
-    """Returns the first accepted login, or else `logins[0]` so the command reports its error."""
-    for server in servers:
-        with contextlib.suppress(NoAnswerError):
-            for login in logins:
-                connection = ServerConnection(server, login, timeout_s=_ANSWER_TIMEOUT_S)
-                with contextlib.closing(connection), contextlib.suppress(AccessRefusedError):
-                    await connection.open()
-                    return login
-            break
-    return logins[0]

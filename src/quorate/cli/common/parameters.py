@@ -1,6 +1,5 @@
 """The types, options and arguments that several commands share."""
 
-import contextlib
 import math
 import os
 import sys
@@ -166,13 +165,6 @@ class Directory(click.Path):
     ) -> Any:  # noqa: ANN401 - click's signature
         if problem := directory_name_problem(str(value)):
             self.fail(problem, param, ctx)
-        with contextlib.suppress(OSError):  # click reports it
-            if Path(value).is_file():
-                # Imported late: most commands never need it.
-                from quorate.runtime.files.unpacking import describe_file  # noqa: PLC0415
-
-                what = describe_file(Path(value))
-                self.fail(f"Directory {str(value)!r} is a file; it is {what}", param, ctx)
         return super().convert(value, param, ctx)
 
 

@@ -4,21 +4,14 @@ Options that concern a single start, such as `--initialize`, are not allowed in 
 """
 
 import os
-import re
 import tomllib
-import unicodedata
 from pathlib import Path
 
 import click
 import msgspec
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.runtime.files.kinds import FileKind
-from quorate.runtime.files.text_files import TextError, text_lines
-from quorate.runtime.files.unpacking import Unpacked, UnpackError, unpacked
-
-_TYPOGRAPHIC = "\u00a0\u2018\u2019\u201c\u201d"
-"""A space and quotes that look like plain ones, as in text pasted from a web page."""
+from quorate.runtime.files.text_files import TextError, read_text
 
 _Texts = tuple[str, ...] | str | None
 """A list of strings, or one string with all values, as on the command line."""
@@ -81,8 +74,7 @@ def load_config_file(path: Path) -> ConfigFile:
         CommandFailure: the file cannot be read (status 1), or is not valid (status 2).
     """
     try:
-        with path.open("rb") as file, unpacked(file) as content:
-            return msgspec.convert(_parse(content, path), ConfigFile)
+        return msgspec.convert(tomllib.loads(read_text(path)), ConfigFile)
     except OSError as error:
         raise CommandFailure(
             f"cannot read the configuration file {path}: {error.strerror}"
@@ -93,46 +85,16 @@ def load_config_file(path: Path) -> ConfigFile:
             f"the configuration file {path} is not valid: {error}. The valid keys are {keys}",
             ExitStatus.USAGE,
         ) from error
-    except UnpackError as error:
+    except TextError as error:
         raise CommandFailure(
             f"cannot read the configuration file {path}: {error}", ExitStatus.USAGE
         ) from error
-
-
-def _parse(content: Unpacked, path: Path) -> dict[str, object]:
-    text = ""
-    try:
-        text = "\n".join(text_lines(content.stream))
-        return tomllib.loads(text)
-    except UnpackError:
-        raise
-    except (ValueError, RecursionError) as error:  # from Python's own parsers, which tomllib uses
-        problem = f"the configuration file {path} is not TOML: "
-        if content.kind not in {FileKind.TEXT, FileKind.WIDE_TEXT}:
-            problem += f"it is {content.describe()}"
-            if content.kind is FileKind.REDIS_CONFIG:
-                problem += ". The manual's migration guide lists the equivalents of its settings"
-        elif isinstance(error, TextError):
-            problem = f"cannot read the configuration file {path}, {error}"
-        else:
-            problem += f"{error}{_typographic_character(text) or _unquoted_size(text)}"
-        raise CommandFailure(problem, ExitStatus.USAGE) from error
-
-
-def _typographic_character(text: str) -> str:
-    """Names the first typographic quote or space, and its line; empty if there is none."""
-    for number, line in enumerate(text.splitlines(), start=1):
-        for character in line:
-            if character in _TYPOGRAPHIC:
-                name = unicodedata.name(character).lower()
-                return f". Line {number} contains a {name}: replace it with a plain one"
-    return ""
-
-
-def _unquoted_size(text: str) -> str:
-    """Corrects the first size that is written as in redis.conf; empty if there is none."""
-    found = re.search(r"(?im)^[ \t]*(\w+) *= *([\d.]+ ?[kmgt]i?b?)[ \t]*(#|$)", text)
-    return "" if found is None else f'. Write a size in quotes: {found[1]} = "{found[2]}"'
+    except (ValueError, RecursionError) as error:  # tomllib passes on errors of Python's parsers
+        raise CommandFailure(
+            f"the configuration file {path} is not TOML: {error}. Write each setting like "
+            '`maxmemory = "200mb"`, with plain quotes and spaces',
+            ExitStatus.USAGE,
+        ) from error
 
 
 def use_config_file(

@@ -1,6 +1,5 @@
 """Builds a client's credentials (TLS context, user, password) from arguments, URLs and files."""
 
-import io
 import os
 import ssl
 import sys
@@ -8,10 +7,13 @@ from pathlib import Path
 
 from quorate.client.core.urls import Urls
 from quorate.runtime.files.secret_files import SecretFileError, read_secret_file
-from quorate.runtime.files.text_files import TextError, text_lines
+from quorate.runtime.files.text_files import TextError, decode_text
 from quorate.runtime.tls.failures import describe_to_client
 
 FilePath = str | os.PathLike[str]
+
+_CTRL_Z = "\x1a"
+"""Windows's `copy` appends it to text. Clusters have stored their passwords without it."""
 
 
 class Access:
@@ -96,27 +98,17 @@ def read_password(path: Path) -> bytes:
         ValueError: the file cannot be read or contains something else; the message says which.
     """
     try:
-        content = read_secret_file(path)
+        text = decode_text(read_secret_file(path))
     except SecretFileError as error:
         raise ValueError(f"cannot read the password file {error}") from None
-    try:
-        password = "\n".join(text_lines(io.BytesIO(content))).rstrip("\n")
-    except TextError:
-        slip = _wrong_kind(content) or "save it as UTF-8"
-        raise ValueError(f"the password file {path} is not text: {slip}") from None
+    except TextError as error:
+        raise ValueError(f"cannot read the password file {path}: {error}") from None
+    password = "\n".join(line.removesuffix(_CTRL_Z) for line in text.split("\n")).rstrip("\n")
     if not password or "\n" in password:
         lines = password.count("\n") + 1
-        slip = (_wrong_kind(content) or f"it has {lines} lines") if password else "it is empty"
+        slip = f"it has {lines} lines" if password else "it is empty"
         raise ValueError(f"the password file {path} must contain one line, the password: {slip}")
     return password.encode()
-
-
-def _wrong_kind(content: bytes) -> str:
-    """Describes what an invalid password file is, such as an encrypted file; empty if unknown."""
-    from quorate.runtime.files.kinds import HEAD_BYTES, FileKind, kind_of  # noqa: PLC0415
-
-    kind = kind_of(content[:HEAD_BYTES])
-    return "" if kind.is_text or kind is FileKind.BINARY else f"it is {kind.describe()}"
 
 
 def password_in_variable(name: str) -> bytes | None:

@@ -237,7 +237,7 @@ def _records_in(
         raise _AppendOnlyError(f"it is an append-only file: {_AOF_ADVICE}")
     elif kind is FileKind.BACKUP:
         raise SourceError(f"it is a backup of Quorate: {QUORATE_ADVICE}")
-    elif kind.is_text or kind in {FileKind.EXPORT, FileKind.EMPTY}:
+    elif kind in {FileKind.TEXT, FileKind.EXPORT, FileKind.EMPTY}:
         yield from json_lines.read_records(stream)
     elif kind.advice:
         raise SourceError(f"it is {content.describe()}")

@@ -68,7 +68,7 @@ class StagingDirectory:
             with unpacked(file.stream) as content:
                 plain = plain_name(name) if content.compressions else name
                 if not _is_needed(plain, content.kind):
-                    if not example or content.kind.advice:  # such as an encrypted dump
+                    if not example or content.kind is not FileKind.TEXT:  # maybe an encrypted dump
                         example = f". Its file {str(name)!r} is {content.describe()}"
                     continue
                 if len(staged) == MAX_STAGED_FILES:

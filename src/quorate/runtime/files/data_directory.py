@@ -194,8 +194,8 @@ def _explain_failure(directory: Path, error: StorageError) -> str:
     if isinstance(error, CorruptionError):
         if packed := packed_files(directory):  # older files, which may not be the cause
             return f"{_describe_packed(packed)}. If the node fails after that too: {error}"
-        if (kind := _kind(Path(error.file))) in {FileKind.EMPTY, FileKind.WIDE_TEXT}:
-            return str(error).replace(error.reason, f"it is {kind.phrase}", 1)
+        if _kind(Path(error.file)) is FileKind.EMPTY:
+            return str(error).replace(error.reason, "it is empty", 1)
     elif isinstance(error, DirectoryAccessError):
         is_denied = isinstance(error.__cause__, PermissionError)
         if cause := describe_owner(directory) if is_denied else _describe_if_file(directory):

@@ -33,7 +33,7 @@ def unpack(path: Path, content: bytes) -> _Objects:
     """
     if _PKCS12.match(content):
         return _from_pkcs12(path, content)
-    for parse in (_certificate, _key, _revocation_list, _from_pkcs7, _request):
+    for parse in (_certificate, _key, _revocation_list, _from_pkcs7):
         with contextlib.suppress(ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
             return parse(content)
     return []
@@ -54,11 +54,6 @@ def _key(content: bytes) -> _Objects:
 def _revocation_list(content: bytes) -> _Objects:
     x509.load_der_x509_crl(content)
     return [("X509 CRL", content)]
-
-
-def _request(content: bytes) -> _Objects:
-    x509.load_der_x509_csr(content)
-    return [("CERTIFICATE REQUEST", content)]
 
 
 def _from_pkcs7(content: bytes) -> _Objects:

@@ -20,7 +20,6 @@ from itertools import zip_longest
 from pathlib import Path
 from typing import NamedTuple, Self
 
-from quorate.runtime.files.kinds import HEAD_BYTES, FileKind, kind_of
 from quorate.runtime.files.secret_files import SecretFileError, read_secret_file
 from quorate.runtime.tls_settings import CertificateError
 
@@ -87,26 +86,23 @@ class PemFile(NamedTuple):
 
     path: Path
     blocks: Sequence[Block]
-    kind: FileKind = FileKind.PEM
 
     @classmethod
     def read(cls, path: Path) -> Self:
         """Reads PEM, DER, PKCS#7 or PKCS#12, also if the whole file is in Base64.
 
         Raises:
-            CertificateError: it cannot be read, is damaged, or needs a password.
+            CertificateError: it cannot be read, is empty or damaged, or needs a password.
         """
         try:
             content = read_secret_file(path)
         except SecretFileError as error:
             others = _other_files(path) if error.is_missing else ""
             raise CertificateError(f"cannot read {error}{others}") from None
+        if not content.strip():
+            raise CertificateError(f"cannot use {path}: it is empty")
         blocks = _find_blocks(path, content) or _find_blocks(path, _from_base64(content) or b"")
-        return cls(
-            path,
-            [*dict.fromkeys(blocks)],
-            kind_of(content[:HEAD_BYTES] if content.strip() else b""),
-        )
+        return cls(path, [*dict.fromkeys(blocks)])
 
     @property
     def certificates(self) -> list[Block]:
@@ -125,9 +121,7 @@ class PemFile(NamedTuple):
         meanings = [_MEANINGS.get(label, f"a block {label}") for label, _ in self.blocks]
         if meanings:
             return f"it holds {' and '.join(dict.fromkeys(meanings))}"
-        if self.kind.is_text or self.kind is FileKind.BINARY:
-            return "it is neither PEM, DER nor PKCS#12"
-        return f"it is {self.kind.describe()}"
+        return "it is neither PEM, DER nor PKCS#12"
 
 
 def _find_blocks(path: Path, content: bytes) -> list[Block]:

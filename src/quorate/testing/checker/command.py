@@ -10,7 +10,8 @@ import click
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.common.parameters import Seconds
 from quorate.runtime.clock import monotonic_us
-from quorate.runtime.files.text_files import TextError, text_lines
+from quorate.runtime.files.kinds import FileKind
+from quorate.runtime.files.text_files import NOT_TEXT, open_text
 from quorate.runtime.files.unpacking import Unpacked, UnpackError, unpacked
 from quorate.testing import checker
 from quorate.testing.checker.explanation import describe, explain, quote, render
@@ -93,14 +94,20 @@ def _read(history: str) -> list[Operation]:
 
 
 def _parse(content: Unpacked, history: str) -> list[Operation]:
+    if content.kind not in {FileKind.TEXT, FileKind.EMPTY}:
+        raise CommandFailure(
+            f"{history} is not a history in JSON Lines; it is {content.describe()}",
+            ExitStatus.USAGE,
+        )
     try:
-        return list(read_history(text_lines(content.stream)))
-    except (TextError, HistoryFormatError) as error:
-        hint = "" if isinstance(error, TextError) else "; docs/checker.md describes the format"
-        problem = f"{history}, {error}{hint}"
-        if not content.kind.is_text:
-            problem = f"{history} is not a history in JSON Lines; it is {content.describe()}"
-        raise CommandFailure(problem, ExitStatus.USAGE) from error
+        with open_text(content.stream) as lines:
+            return list(read_history(lines))
+    except UnicodeError as error:
+        raise CommandFailure(f"cannot read {history}: {NOT_TEXT}", ExitStatus.USAGE) from error
+    except HistoryFormatError as error:
+        raise CommandFailure(
+            f"{history}, {error}; docs/checker.md describes the format", ExitStatus.USAGE
+        ) from error
 
 
 def _headline(verdict: Verdict) -> str:
