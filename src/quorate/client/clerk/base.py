@@ -128,10 +128,7 @@ class BaseClerk(HandleSource[Mode_co]):
         else:
             urls = parse_urls(servers)
             access = access_to(urls, username, password, tls, (ca, cert, key))
-        self._start(urls.servers, access, settings or ClerkSettings())
-
-    def _start(self, servers: tuple[str, ...], access: Access, settings: ClerkSettings) -> None:
-        self._make_drivers(*route_to(servers, access, settings))
+        self._make_drivers(*route_to(urls.servers, access, settings or ClerkSettings()))
 
     def _make_drivers(self, route: Route, dialer: Dialer) -> None:
         """Creates the Clerk's drivers, without connecting yet."""
