@@ -16,7 +16,9 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
+from quorate.client.core.errors import CommandError, OutcomeUnknownError
 from quorate.embedded.errors import NodeStoppedError, describe_outcome, error_of
+from quorate.kv.errors import RefusedError
 from quorate.node.local_calls import CallEnding, LocalCall, LocalCalls
 from quorate.node.node import Node
 from quorate.runtime.clock import monotonic_us
@@ -26,6 +28,9 @@ if TYPE_CHECKING:
 
 MAX_LEADER_EVENTS: Final = 64
 """The maximum number of leader changes queued for a callback that is still running."""
+
+RAISE_TIMEOUT_S: Final = 30.0
+"""How long `raise_level` waits. A leader drops the request while it transfers its leadership."""
 
 CHECK_PERIOD_S: Final = 2.0
 """The interval between stall checks. A call that is waiting in two consecutive checks is logged."""
@@ -131,6 +136,7 @@ class NodeLink:
         self._change_listeners: list[EventListener] = []
         self._next_event: asyncio.Event | None = None
         self._awaits_idle = False
+        self._level = 0  # the feature level, as of the last turn
         self._reason: str | None = None  # why calls wait, as of the last turn
 
     @property
@@ -197,6 +203,26 @@ class NodeLink:
             raise error_of(call, name, self.describe_timeout(), is_stopped=False)
         if call.ending is not CallEnding.ANSWERED:
             raise self.error_of(call, name)
+
+    async def raise_level(self) -> int:
+        """Does what `QUORATE.LEVEL RAISE` does, and returns the level once it is in force."""
+        if not self.is_open:
+            raise self.stopped_error()
+        if (attached := self._attached) is None or self.leader != self.node_id:
+            raise CommandError(f"node {self.node_id} is not the leader: raise the level there")
+        level = attached.node.level
+        try:
+            level.raise_to_latest(monotonic_us(), leader_address=None)
+        except RefusedError as error:
+            raise CommandError(str(error)) from None
+        attached.request_turn()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(RAISE_TIMEOUT_S):
+                while level.present < level.offered and self.leader == self.node_id:
+                    await self.next_event()
+        if level.present < level.offered:
+            raise OutcomeUnknownError("the new level is not confirmed: raise the level again")
+        return level.present
 
     def describe_timeout(self) -> str:
         """Returns the reason for the error of a call that has timed out."""
@@ -308,8 +334,9 @@ class NodeLink:
         if self._watches_changes:
             self._note_changes(attached.node)
         is_quarantined = attached.node.overview.serving.quarantine is not None
-        if self._awaits_idle or is_quarantined != self.is_quarantined:
-            self.is_quarantined = is_quarantined
+        level = attached.node.level.present
+        if self._awaits_idle or is_quarantined != self.is_quarantined or level != self._level:
+            self.is_quarantined, self._level = is_quarantined, level
             self._wake_waiters()
 
     def detach(self) -> None:

@@ -104,6 +104,10 @@ class EmbeddedNode(NodeHandle[ClassT_co]):
         """Describes the node as `quorate status` does. Use `dict(status)` for JSON output."""
         return self._thread.run(self._runner.status)
 
+    def raise_level(self) -> int:
+        """Raises the cluster's feature level and returns it. Call it on the leader."""
+        return self._thread.run(self._link.raise_level)
+
     def __enter__(self) -> Self:
         """Starts the node."""
         self.start()
@@ -168,6 +172,10 @@ class AsyncEmbeddedNode(AsyncNodeHandle[ClassT_co]):
     async def status(self) -> NodeStatus:
         """Describes the node as `quorate status` does. Use `dict(status)` for JSON output."""
         return await self._runner.status()
+
+    async def raise_level(self) -> int:
+        """Raises the cluster's feature level and returns it. Call it on the leader."""
+        return await self._link.raise_level()
 
     async def __aenter__(self) -> Self:
         """Starts the node."""

@@ -103,6 +103,10 @@ class ReplicatedMachine(Generic[QueryT, ResultT]):
         """Describes the node as `quorate status` does, with its findings."""
         return await self._runner.status()
 
+    async def raise_level(self) -> int:
+        """Raises the cluster's feature level and returns it. Call it on the leader."""
+        return await self._link.raise_level()
+
     async def _run(self, call: LocalCall, name: str) -> Any:  # noqa: ANN401 - typed by the caller
         deadline = asyncio.get_running_loop().time() + self._limits.command_timeout_us / 1e6
         try:
