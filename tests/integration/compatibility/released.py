@@ -14,24 +14,20 @@ from tests.support.steady import STEADY_QUORATE, steady
 
 from quorate.wire.announcement import LEVELS
 
-COMMIT = "1ef8e93"
-"""Every later release works with its data and its running clusters."""
-LEVEL_2 = "06939c7"
-"""The same holds for this one, which knows level 2."""
-LEVEL_6 = "0a299c1"
-"""And for release 0.2.0, which knows level 6."""
-LEVEL_7 = "59b7f0da"
-"""And for release 0.3.0, which knows level 7."""
-LEVEL_8 = "6fc4a9a6"
-"""And for release 0.4.0, which knows level 8."""
-LEVEL_9 = "0fe276a8"
-"""And for release 0.5.0, which knows level 9."""
-LEVEL_10 = "a26e5158"
-"""And for release 0.6.0, which knows level 10."""
-PREVIOUS = "5af06912"
-"""The previous release, 0.7.0, which added no level."""
-RELEASES = {COMMIT: 1, LEVEL_6: 6, LEVEL_7: 7, LEVEL_8: 8, LEVEL_9: 9, LEVEL_10: 10, PREVIOUS: 10}
-"""The commit of each release, with its highest level."""
+RELEASES = {
+    "0.1.0": ("1ef8e93", 1),
+    "0.2.0": ("0a299c1", 6),
+    "0.3.0": ("59b7f0da", 7),
+    "0.4.0": ("6fc4a9a6", 8),
+    "0.5.0": ("0fe276a8", 9),
+    "0.6.0": ("a26e5158", 10),
+    "0.7.0": ("5af06912", 10),
+}
+"""The commit and the highest level of each release. The data of all of them must open."""
+PREVIOUS, PREVIOUS_LEVEL = [*RELEASES.values()][-1]
+"""The previous release. Only its nodes, proxies and workers must work with this checkout's."""
+COMMIT, LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9, LEVEL_10, *_ = (each for each, _ in RELEASES.values())
+"""The commits that introduced the released levels, for the recorders."""
 
 _ROOT = Path(__file__).parents[3]
 

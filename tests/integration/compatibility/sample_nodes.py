@@ -21,9 +21,9 @@ YEAR_2200_MS = 7_258_118_400_000
 class Client:
     """Sends lines as commands, in which `|` ends a line of an argument. Replies suit JSON."""
 
-    def __init__(self, port, username="default", password=PASSWORD):
+    def __init__(self, port, username="default", password=PASSWORD, host="localhost"):
         self._connection = redis.Connection(
-            port=port, protocol=2, username=username, password=password
+            host=host, port=port, protocol=2, username=username, password=password
         )
 
     def __call__(self, line):
