@@ -2,12 +2,11 @@
 
     .venv/bin/python -m tests.archive.chaos --seconds 600 --store s3
 
-Three real nodes start on release 0.1.0, are upgraded one by one, and then start archiving, while
+Three real nodes start on the previous release, are upgraded one by one, and then archive, while
 clients write all kinds of data. Nodes are killed, lose their disks and are replaced, and the store
 is sometimes unreachable. Afterwards, `quorate verify` must find no gap. A moment that is restored
 by index must match the digest that a node had at that index, and a node must be able to serve it.
 A moment that is restored by time must match what a client had written by then, to within a second.
-At feature level 1, nearby outages are added to this tolerance.
 
 A seed fixes the order of the faults and the commands of the clients, but not the timing. A failed
 run keeps its logs and data.
@@ -23,12 +22,12 @@ from pathlib import Path
 
 import click
 from tests.archive.chaos.audit import Audit
-from tests.archive.chaos.faults import LOG_OF_FIRST_RELEASE, Faults
+from tests.archive.chaos.faults import LOG_WITHOUT_ARCHIVE, Faults
 from tests.archive.chaos.observer import Observer
 from tests.archive.chaos.stores import open_place
 from tests.archive.chaos.writers import KINDS, STORY, Writers
 from tests.archive.stores import s3_server
-from tests.integration.compatibility.released import NoHistoryError, released_program
+from tests.integration.compatibility.released import PREVIOUS, NoHistoryError, released_program
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 
@@ -60,7 +59,7 @@ def main(seconds, seed, store, moments):
     directory = Path(tempfile.mkdtemp(prefix="quorate-chaos-"))
     print(f"--seconds {seconds} --seed {seed} --store {store}; logs and data are in {directory}")
     try:
-        released = released_program()
+        released = released_program(PREVIOUS)
     except NoHistoryError as error:
         raise click.ClickException(str(error)) from error
     with open_place(store, directory / "store") as place:
@@ -94,7 +93,7 @@ class Run:
         machines = self._machines
         with contextlib.ExitStack() as stack:
             stack.callback(lambda: [machine.kill() for machine in machines.all])
-            machines.found(3, cluster_id="chaos", options=[LOG_OF_FIRST_RELEASE])
+            machines.found(3, cluster_id="chaos", options=[LOG_WITHOUT_ARCHIVE])
             self._writers = writers = Writers(machines.servers, self._seed)
             self._observer = Observer(machines.servers, self._seed)
             faults = Faults(machines, self._place, self._rng, seconds)
@@ -102,7 +101,7 @@ class Run:
                 eventually(lambda: writers.story, "the cluster is written to")
                 faults.upgrade()
                 self._first = faults.wait_for_archive()
-                faults.run(on_latest_level=writers.has_latest_level.set)
+                faults.run()
                 eventually(
                     lambda: writers.problems or writers.done.keys() == set(KINDS),
                     "all kinds of data were written",

@@ -18,9 +18,6 @@ from quorate.runtime.stores.location import open_store
 
 MAX_TIME_ERROR_MS = 1000
 """How far a moment that is restored by its time may be off."""
-_LONGEST_LAG_MS = 60_000
-_LONGEST_STANDBY_MS = 15_000
-_SHORTEST_PAUSE_MS = 250
 
 
 class Audit:
@@ -74,7 +71,7 @@ class Audit:
         for note in sorted(notes):
             if (restored := self._restore(str(note.last))) is None:
                 continue
-            digest, its_story, _ = restored
+            digest, its_story = restored
             if digest != note.digest:
                 self.problems.append(
                     f"index {note.last} has the digest {digest}, not {note.digest}"
@@ -93,23 +90,18 @@ class Audit:
             date = format_date(date_ms)
             if (restored := self._restore(date)) is None:
                 continue
-            _, its_story, level = restored
+            _, its_story = restored
             count = its_story.count(b";")
             too_new_ms = max([0, *(append.sent_ms - date_ms for append in appends[:count])])
             too_old_ms = max([0, *(date_ms - append.answered_ms for append in appends[count:])])
             errors_ms.append(max(too_new_ms, too_old_ms))
-            if level == 1:
-                # A term that the writer has not measured gets the clock offset of another one,
-                # which differs by the pauses between the two.
-                too_new_ms -= _paused_ms(appends, date_ms - _LONGEST_STANDBY_MS, date_ms)
-                too_old_ms -= _paused_ms(appends, date_ms, date_ms + _LONGEST_LAG_MS)
-            if max(too_new_ms, too_old_ms) > MAX_TIME_ERROR_MS or not story.startswith(its_story):
+            if errors_ms[-1] > MAX_TIME_ERROR_MS or not story.startswith(its_story):
                 self.problems.append(f"{date} has {count} appends: off by {errors_ms[-1]} ms")
         errors = ", ".join(map(str, errors_ms))
         print(f"restored by time: {len(errors_ms)} moments, off by {errors} ms")
 
     def _restore(self, moment):
-        """Returns the restored state's digest, the story that a node on it tells, its level."""
+        """Returns the restored state's digest, and the story that a node on it tells."""
         machine = Machine(1, self._directory / moment)
         ended = Machines.quorate(
             *("restore", self._location, f"--at={moment}", f"--data-dir={machine.data_dir}"),
@@ -136,17 +128,10 @@ class Audit:
         finally:
             machine.kill()
         shutil.rmtree(machine.directory)
-        return digest, story, replay.state.level
+        return digest, story
 
 
 def _digest_without_tokens(replay):
     """Moves the last fencing token to its limit first, because a restore skips tokens."""
     replay.machine.begin_history(date_ms=0, least_token=MAX_LEAST_TOKEN)
     return replay.machine.digest()
-
-
-def _paused_ms(appends, first_ms, last_ms):
-    """Returns how long the cluster stood still, in all pauses that touch this time."""
-    near = [each for each in appends if each.answered_ms >= first_ms and each.sent_ms <= last_ms]
-    waits_ms = [each.answered_ms - each.sent_ms for each in near]
-    return sum(wait for wait in waits_ms if wait >= _SHORTEST_PAUSE_MS)

@@ -1,7 +1,6 @@
 """What happens to the cluster: one fault at a time, and after each all nodes catch up."""
 
 import itertools
-import json
 import time
 from collections import Counter
 
@@ -12,16 +11,16 @@ from tests.support.steady import STEADY_QUORATE
 UPGRADES_AT = (0.15, 0.3)
 LEVEL_AT = 0.45
 """When the second and the third node are upgraded and the level is raised, as shares of the run."""
-LOG_OF_FIRST_RELEASE = "--max-raft-state=4MiB"
-"""That release holds no log for an archive. With this much, a restarted node needs no snapshot."""
+LOG_WITHOUT_ARCHIVE = "--max-raft-state=4MiB"
+"""An old node holds no log for the archive. With this much, a restarted node needs no snapshot."""
 
 
 def _log_option(machine):
-    return SHORT_LOG if machine.program == STEADY_QUORATE else LOG_OF_FIRST_RELEASE
+    return SHORT_LOG if machine.program == STEADY_QUORATE else LOG_WITHOUT_ARCHIVE
 
 
 class Faults:
-    """Three nodes that begin with the first release; each archives once it is upgraded.
+    """Three nodes that start on the previous release; each archives once it is upgraded.
 
     Args:
         machines: with the nodes.
@@ -54,11 +53,11 @@ class Faults:
             "store unreachable": self._cut_store_off,
         }
 
-    def run(self, on_latest_level):
+    def run(self):
         """Goes on for the time of the run, and until each fault has happened."""
         began = time.perf_counter()
         milestones = [(share, self.upgrade) for share in UPGRADES_AT]
-        milestones += [(LEVEL_AT, self._raise_level), (LEVEL_AT, on_latest_level)]
+        milestones.append((LEVEL_AT, self._raise_level))
         deck = []
         while True:
             share = (time.perf_counter() - began) / self._seconds
@@ -87,9 +86,9 @@ class Faults:
     # ------------------------------------------------------------------ the upgrade
 
     def upgrade(self):
-        """Restarts the node that `quorate upgrade` names; from then on it archives."""
-        node = self._check("restart")["node"]
-        (machine,) = (machine for machine in self._machines.all if machine.node == node)
+        """Restarts the node that is next, once `quorate upgrade` allows it. It then archives."""
+        machine = next(each for each in self._machines.all if each.program != STEADY_QUORATE)
+        self._check(f"--node={machine.node}")
         self._tell("node upgraded")
         machine.stop()
         machine.program = STEADY_QUORATE
@@ -98,20 +97,16 @@ class Faults:
         self._settle_after_snapshot(machine)
 
     def _raise_level(self):
-        self._check("raise-level")
+        self._check()
         self._tell("level raised")
         self._machines.member("raise-level")
         self._settle()
 
-    def _check(self, step):
+    def _check(self, *options):
         servers = f"--servers={','.join(self._machines.servers)}"
-        ended = self._machines.quorate(
-            "upgrade", "--check", "--json", f"--wait={HANG_S / 2}", servers
-        )
+        wait = f"--wait={HANG_S / 2}"
+        ended = self._machines.quorate("upgrade", "--check", wait, servers, *options)
         assert ended.returncode == 0, ended
-        verdict = json.loads(ended.stdout)
-        assert verdict["step"] == step, verdict
-        return verdict
 
     # ------------------------------------------------------------------ faults
 
@@ -158,8 +153,8 @@ class Faults:
     def _destroy_one(self):
         """Destroys one node's disk, without losing the only copy of an unarchived entry.
 
-        Nodes of the first release keep no entries for the archive, so their disks go first. A node
-        that has received a snapshot lacks the entries before it, so those must be archived first.
+        Old nodes keep no entries for the archive, so their disks go first. A node that
+        has received a snapshot lacks the entries before it, so those must be archived first.
         """
         eventually(
             lambda: all(

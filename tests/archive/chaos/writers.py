@@ -2,7 +2,6 @@
 
 import itertools
 import random
-import threading
 from collections import Counter
 from typing import NamedTuple
 
@@ -29,10 +28,8 @@ return redis.call('LTRIM', KEYS[1], -10, -1)"""
 _LIBRARY = """#!lua name=library%d
 redis.register_function('count%d', function(keys) return redis.call('INCRBY', keys[1], %d) end)"""
 
-FIRST_LEVEL_KINDS = ("strings",)
 KINDS = (
-    *FIRST_LEVEL_KINDS,
-    *("counters", "deadlines", "lists", "hashes", "sets", "sorted sets", "other types"),
+    *("strings", "counters", "deadlines", "lists", "hashes", "sets", "sorted sets", "other types"),
     *("databases", "transactions", "scripts", "functions", "users"),
 )
 
@@ -91,7 +88,6 @@ class Writers(Workers):
     """A Clerk that appends to `STORY`, and plain clients that write everything else.
 
     Attributes:
-        has_latest_level: to be set when the cluster has it.
         ledger: of the story.
         story: its acknowledged appends, in order.
         done: how many groups of commands of each kind have succeeded.
@@ -99,7 +95,6 @@ class Writers(Workers):
     """
 
     def __init__(self, servers, seed):
-        self.has_latest_level = threading.Event()
         self.ledger = Ledger()
         self.story = []
         self.done = Counter()
@@ -135,7 +130,7 @@ class Writers(Workers):
 
     def _write_once(self, connection, rng):
         """Returns whether the connection can be used further."""
-        kind = rng.choice(KINDS if self.has_latest_level.is_set() else FIRST_LEVEL_KINDS)
+        kind = rng.choice(KINDS)
         commands = commands_of(kind, rng)
         connection.send(b"".join(encode_command(*map(_encode, words)) for words in commands))
         replies = connection.replies(len(commands))

@@ -1,11 +1,5 @@
 import pytest
-from tests.integration.compatibility.released import (
-    COMMIT,
-    LEVEL_6,
-    NoHistoryError,
-    released_python,
-)
-from tests.support.machines import Machines
+from tests.integration.compatibility.released import PREVIOUS, NoHistoryError, released_python
 from tests.support.steady import steady
 
 
@@ -23,19 +17,12 @@ def python_of():
 
 
 @pytest.fixture(scope="session")
-def released(python_of):
-    """The first release's `quorate` command."""
-    return steady(python=python_of(COMMIT))
+def previous_python(python_of):
+    """The command that runs Python with the code of the previous release."""
+    return python_of(PREVIOUS)
 
 
 @pytest.fixture(scope="session")
-def release_of_level_6(python_of):
-    """The `quorate` command of the release that knows level 6."""
-    return steady(python=python_of(LEVEL_6))
-
-
-@pytest.fixture
-def cluster(tmp_path, released):
-    """Machines whose nodes run the first release until they are upgraded."""
-    with Machines(tmp_path / "machines", released) as machines:
-        yield machines
+def previous(previous_python):
+    """The previous release's `quorate` command."""
+    return steady(python=previous_python)

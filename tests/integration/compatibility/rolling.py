@@ -11,7 +11,6 @@ from tests.integration.steady_load import SteadyLoad
 from tests.support.eventually import HANG_S, eventually
 
 from quorate.client.clerk.blocking import Clerk
-from quorate.protocol.levels import Since
 
 SHORT_LOG = "--max-raft-state=64KiB"
 NO_SNAPSHOT_OF_ITS_OWN = "--max-raft-state=never"
@@ -59,10 +58,8 @@ class RollingChange(SteadyLoad):
                 self.ledger.check([clerk.get(key) for key in self.keys])
 
 
-def waiting_clients(members, level):
+def waiting_clients(members):
     """Stores scripts and a reply. In the returned context, a worker and a subscriber wait."""
-    if level < Since.BLOCKING:
-        return contextlib.nullcontext()
     push = "redis.call('PUBLISH', 'news', 'due') return redis.call('RPUSH', 'awaited', 'job')"
     with redis.Redis(port=members[0].port) as client:
         sha = client.script_load(push)

@@ -5,7 +5,6 @@ import sys
 import pytest
 from tests.client.test_celery_large_tasks import pad_newest
 from tests.integration.celery_fleet import Fleet
-from tests.integration.compatibility.released import LEVEL_9, LEVEL_10, PREVIOUS
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 from tests.support.steady import steady
@@ -29,11 +28,10 @@ pytestmark = [
         pytest.param("new", "new", "old", id="an old worker takes over"),
     ],
 )
-@pytest.mark.parametrize("commit", [LEVEL_9, LEVEL_10, PREVIOUS])
 def test_tasks_survive_a_failover_and_a_worker_crash(
-    tmp_path, python_of, commit, nodes, first, second
+    tmp_path, previous_python, nodes, first, second
 ):
-    python = {"old": python_of(commit), "new": (sys.executable,)}
+    python = {"old": previous_python, "new": (sys.executable,)}
     names, limit = [str(number) for number in range(100)], 2**20
     program, options = steady(python=python[nodes]), [f"--max-value-bytes={limit}"]
     with Machines(tmp_path / "machines", program, serve_options=options) as cluster:

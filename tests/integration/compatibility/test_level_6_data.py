@@ -41,18 +41,6 @@ def test_all_data_and_the_level_are_kept(node, answers):
     check_everything(node, answers)
 
 
-def test_the_release_opens_the_directory_again(node, answers, release_of_level_6):
-    """This code has written a snapshot into it, and entries behind that."""
-    start(node, answers)
-    send(node, "BGSAVE")
-    eventually(lambda: node.status().snapshot_index > answers["last_index"], "a new snapshot")
-    send(node, "SET new value", "DEL new")
-    node.kill()
-    node.program = release_of_level_6
-    start(node, answers)
-    check_everything(node, answers)
-
-
 def test_all_data_is_kept_at_the_next_level(node, answers):
     node.program = NEXT_RELEASE
     start(node, answers)
