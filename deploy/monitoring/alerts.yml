@@ -115,7 +115,7 @@ groups:
   - name: quorate-findings
     rules:
       - alert: QuorateNoLeader
-        expr: (quorate_finding{name="no-leader"} == 1) or (quorate_raft_has_leader == 0 unless on (job, instance) quorate_finding)
+        expr: quorate_finding{name="no-leader"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -155,7 +155,7 @@ groups:
           action: "Check the disks of the voters, and the network between them."
 
       - alert: QuorateFollowerSilent
-        expr: (quorate_member_finding{name="follower-silent"} == 1) or (quorate_raft_follower_in_touch == 0 unless on (job, instance) quorate_finding)
+        expr: quorate_member_finding{name="follower-silent"} == 1
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -187,7 +187,7 @@ groups:
           action: "Check that member's log to see whether it keeps restarting; if not, check the network."
 
       - alert: QuorateFollowerLagging
-        expr: (quorate_member_finding{name="follower-lagging"} == 1) or (quorate_raft_follower_lag_entries > 10000 unless on (job, instance) quorate_finding)
+        expr: quorate_member_finding{name="follower-lagging"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -323,7 +323,7 @@ groups:
           action: "Check the disk and the kernel's log; if the disk is lost, replace the node."
 
       - alert: QuorateSlowDisk
-        expr: (quorate_finding{name="slow-disk"} == 1) or (histogram_quantile(0.99, rate(quorate_log_sync_duration_seconds_bucket[5m])) > 0.1 unless on (job, instance) quorate_finding)
+        expr: quorate_finding{name="slow-disk"} == 1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -331,7 +331,7 @@ groups:
           action: "Move the data directory to a faster disk, or move other applications off this disk; if the node leads, first run `quorate member transfer`."
 
       - alert: QuorateDiskFilling
-        expr: (quorate_finding{name="disk-filling"} == 1) or (quorate_disk_free_bytes < 2 * (quorate_snapshot_size_bytes + quorate_log_size_bytes) + 2 ^ 28 unless on (job, instance) quorate_finding)
+        expr: quorate_finding{name="disk-filling"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -347,7 +347,7 @@ groups:
           action: "Check the disk and the kernel's log; if the disk is lost, replace the node."
 
       - alert: QuorateSnapshotFailed
-        expr: (quorate_finding{name="snapshot-failed"} == 1) or (quorate_snapshot_failed == 1 unless on (job, instance) quorate_finding)
+        expr: quorate_finding{name="snapshot-failed"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -355,7 +355,7 @@ groups:
           action: "Free or add disk space; the node retries automatically."
 
       - alert: QuorateSnapshotLost
-        expr: (quorate_finding{name="snapshot-lost"} == 1) or (quorate_snapshot_lost == 1 unless on (job, instance) quorate_finding)
+        expr: quorate_finding{name="snapshot-lost"} == 1
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -379,7 +379,7 @@ groups:
           action: "Restart the node, with a lower --memory if you set that option, or restore the previous limit."
 
       - alert: QuorateNearMaxmemory
-        expr: (quorate_finding{name="near-maxmemory"} == 1) or (quorate_data_bytes / (quorate_maxmemory_bytes > 0) > 0.9 unless on (job, instance) quorate_finding)
+        expr: quorate_finding{name="near-maxmemory"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -411,7 +411,7 @@ groups:
           action: "Fix the script if it loops forever; otherwise raise `max-work-ms` or `maxmemory` with `CONFIG SET`, which also restores the script's full work limit."
 
       - alert: QuorateConnectionsRefused
-        expr: (quorate_finding{name="connections-refused"} == 1) or (increase(quorate_refused_connections_total[10m]) > 0 unless on (job, instance) quorate_finding)
+        expr: quorate_finding{name="connections-refused"} == 1
         for: 0s
         labels: {severity: warning}
         annotations:
@@ -435,7 +435,7 @@ groups:
           action: "Fix the object store or its credentials before the log outgrows `--archive-hold`."
 
       - alert: QuorateArchiveBehind
-        expr: (quorate_finding{name="archive-behind"} == 1) or (quorate_archive_lag_seconds > 60 unless on (job, instance) quorate_finding)
+        expr: quorate_finding{name="archive-behind"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -515,7 +515,7 @@ groups:
           action: "Write the current password to `--admin-password-file`, or restart the node with that password in `QUORATE_ADMIN_PASSWORD`."
 
       - alert: QuorateCertificateExpiring
-        expr: (quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400 and on (job, instance) quorate_finding{name="certificate-expiring"} == 1) or (quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400 unless on (job, instance) quorate_finding)
+        expr: quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400 and on (job, instance) quorate_finding{name="certificate-expiring"} == 1
         for: 0s
         labels: {severity: warning}
         annotations:

@@ -11,35 +11,28 @@ from quorate.node.findings.definition import Finding
 NOTE = "`make reference` writes the rest from src/quorate/node/findings."
 PENDING = {"critical": "1m", "warning": "2m", "notice": "1h"}
 """How long a finding must last before its alert fires, by severity."""
-STORED_BYTES = "quorate_snapshot_size_bytes + quorate_log_size_bytes"
-RELEASED = {
-    "no-leader": ("quorate_raft_has_leader == 0", "1m"),
-    "follower-silent": ("quorate_raft_follower_in_touch == 0", "2m"),
-    "follower-lagging": ("quorate_raft_follower_lag_entries > 10000", "5m"),
-    "slow-disk": (
-        "histogram_quantile(0.99, rate(quorate_log_sync_duration_seconds_bucket[5m])) > 0.1",
-        "10m",
-    ),
-    "disk-filling": (
-        f"quorate_disk_free_bytes < 2 * ({STORED_BYTES}) + 2 ^ 28",
-        "5m",
-    ),
-    "snapshot-failed": ("quorate_snapshot_failed == 1", "1m"),
-    "snapshot-lost": ("quorate_snapshot_lost == 1", "5m"),
-    "archive-behind": ("quorate_archive_lag_seconds > 60", "5m"),
-    "near-maxmemory": ("quorate_data_bytes / (quorate_maxmemory_bytes > 0) > 0.9", "5m"),
-    "connections-refused": ("increase(quorate_refused_connections_total[10m]) > 0", "0s"),
-    "certificate-expiring": (
-        "quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400",
-        "0s",
-    ),
+OWN_PENDING = {
+    "no-leader": "1m",
+    "follower-silent": "2m",
+    "follower-lagging": "5m",
+    "slow-disk": "10m",
+    "disk-filling": "5m",
+    "snapshot-failed": "1m",
+    "snapshot-lost": "5m",
+    "archive-behind": "5m",
+    "near-maxmemory": "5m",
+    "connections-refused": "0s",
+    "certificate-expiring": "0s",
 }
-"""The query and pending time of each alert from release 0.2.0, whose nodes report no findings."""
+"""The findings whose pending time does not follow from their severity."""
 ABOUT_MEMBERS = ("follower-", "member-")
 """Findings with these prefixes have the label `member`."""
 DETAILS = {
     "limit-reached": ("increase(quorate_limit_refusals_total[10m]) > 0", "limit"),
-    "certificate-expiring": (RELEASED["certificate-expiring"][0], "subject"),
+    "certificate-expiring": (
+        "quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400",
+        "subject",
+    ),
 }
 """For each finding: a query whose labels distinguish its cases, and the label for the summary."""
 
@@ -60,8 +53,6 @@ def query(name: str) -> str:
         text += " unless on (job, member) quorate_raft_follower_in_touch == 0"
     if name in DETAILS:
         text = f"{DETAILS[name][0]} and on (job, instance) {text}"
-    if name in RELEASED:
-        text = f"({text}) or ({RELEASED[name][0]} unless on (job, instance) quorate_finding)"
     return text
 
 
@@ -74,7 +65,7 @@ def rule(finding: Finding) -> str:
     return f"""
       - alert: {alert_name(finding)}
         expr: {query(name)}
-        for: {RELEASED[name][1] if name in RELEASED else PENDING[finding.severity]}
+        for: {OWN_PENDING.get(name, PENDING[finding.severity])}
         labels: {{severity: {finding.severity}}}
         annotations:
           summary: {json.dumps(f"{place}: {finding.cause}.")}

@@ -16,7 +16,7 @@ INTRODUCTION = """\
 # Status
 
 `QUORATE.STATUS` returns one JSON object, a [NodeStatus](#nodestatus). A node answers even if it
-cannot reach a majority. Nodes running earlier releases omit some fields.
+cannot reach a majority.
 
 """
 JSON_TYPES = {bool: "boolean", int: "integer", str: "string", NoneType: "null"}

@@ -7,7 +7,7 @@ from tests.cli import fake_servers
 from quorate.admin.explanation import explanation
 from quorate.admin.survey import NoStatus
 from quorate.node.findings.tracker import FindingTracker
-from quorate.protocol.status import DiskStatus, LinkStatus
+from quorate.protocol.status import DiskStatus, LinkFailure, LinkStatus
 
 
 def member(node, *, votes=True, silent_ms=None, is_in_touch=None, data_id=""):
@@ -35,6 +35,7 @@ def status(node, role="follower", **changes):
         commit_index=10,
         last_applied=10,
         last_index=10,
+        durable_index=10,
         data_id="d",
     )
     return msgspec.structs.replace(usual, **changes)
@@ -62,7 +63,17 @@ KNOWN = tuple(member(node, data_id=f"data of {node}") for node in (1, 2, 3))
 
 
 def no_link(to, trouble, *, is_refused=False):
-    return (LinkStatus(to, is_up=False, is_refused=is_refused, trouble=trouble),)
+    failure = LinkFailure.REFUSED if is_refused else LinkFailure.PORT_CLOSED
+    return (LinkStatus(to, is_up=False, is_refused=is_refused, trouble=trouble, failure=failure),)
+
+
+def reporting(*statuses):
+    """Adds the findings that the nodes report in these states, under steady progress."""
+    for each in statuses:
+        tracker = FindingTracker()
+        tracker.update(each, 0)
+        later = msgspec.structs.replace(each, commit_index=each.last_index)
+        yield msgspec.structs.replace(each, findings=tracker.update(later, 60_000_000))
 
 
 LINK_TO_1 = (LinkStatus(1, is_up=True, is_refused=False, trouble=""),)
@@ -156,16 +167,6 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
             True,
             ["node 1 leads term 5: nothing is wrong"],
             id="under load",
-        ),
-        pytest.param(
-            [leader(in_touch(2), in_touch(3), last_index=5000, commit_index=5000)],
-            True,
-            [
-                "node 1 leads term 5",
-                "node 2 is far behind, and catching up",
-                "node 3 is far behind",
-            ],
-            id="far behind a leader of an earlier release",
         ),
         pytest.param(
             [leader(silent(2, silent_ms=600), silent(3, silent_ms=600))],
@@ -382,7 +383,7 @@ STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
     ],
 )
 def test_explanation(statuses, serves, texts):
-    lines, does_serve = explanation(statuses)
+    lines, does_serve = explanation([*reporting(*statuses)])
     assert does_serve is serves
     if lines[0].startswith(("there is no leader", "no leader is known")):
         lines.remove(next(line for line in lines if line.endswith("[no-leader]")))
@@ -450,7 +451,7 @@ def test_a_node_that_listens_on_loopback():
 )
 def test_a_limit_on_memory_that_does_not_protect_a_node(changes, text):
     fields = {"memory_bytes": 160 * 2**20, "data_bytes": 1000, "level": 7, **changes}
-    lines, serves = explanation([leader(in_touch(2), in_touch(3), **fields)])
+    lines, serves = explanation([*reporting(leader(in_touch(2), in_touch(3), **fields))])
     assert serves
     assert text in lines[-1]
 
@@ -458,7 +459,9 @@ def test_a_limit_on_memory_that_does_not_protect_a_node(changes, text):
 def test_equal_findings_share_a_line_and_the_worst_comes_first():
     full = {"leader": 1, "data_bytes": 95, "max_memory": 100}
     statuses = [leader(in_touch(2), in_touch(3), **full), status(2, **full)]
-    lines, serves = explanation([*statuses, status(3, snapshot_has_failed=True, **full)])
+    lines, serves = explanation(
+        [*reporting(*statuses, status(3, snapshot_has_failed=True, **full))]
+    )
     assert serves
     assert [(line.split(": ")[:2], line.rpartition(" ")[2]) for line in lines[1:]] == [
         (["critical", "node 3"], "[snapshot-failed]"),

@@ -10,9 +10,9 @@ from quorate.admin.errors import CommandFailure
 from quorate.admin.survey import NoStatus, Survey
 from quorate.admin.upgrade import Release, judge
 from quorate.protocol.status import FindingStatus, LinkStatus, SnapshotProgress
-from quorate.wire.announcement import LEVELS, Levels
+from quorate.wire.announcement import LEVELS, OLDEST_PEER_RELEASE, Levels
 
-RELEASE = Release("0.1.0", Levels(1, 6), "compiled")
+RELEASE = Release("9.0.0", Levels(1, 6), "compiled")
 SNAPSHOT = SnapshotProgress(90, 0, 1000, to=3)
 
 
@@ -31,10 +31,10 @@ class Cluster:
                 node, address, match_index=140, latest_level=latest
             )
             self.statuses[node] = fake_servers.status(
-                node, address, leader=1, last_applied=130, version="0.1.0", latest_level=latest
+                node, address, leader=1, last_applied=130, version="9.0.0", latest_level=latest
             )
             self.change(node, level=level)
-        self.change(1, role="leader", last_index=150, commit_index=140)
+        self.change(1, role="leader", last_index=150, durable_index=150, commit_index=140)
         self.change_member(1, match_index=None, silent_ms=None, is_in_touch=None)
         self.earlier_leader = replace(self.statuses[1], last_index=100, commit_index=90)
 
@@ -67,7 +67,7 @@ def test_steps_under_steady_writes(latest_levels, level, step, node):
     assert (verdict.is_safe, verdict.step, verdict.node) == (True, step, node)
 
 
-DRAFT = Release("0.1.0", Levels(1, 7, draft=2), "compiled")
+DRAFT = Release("9.0.0", Levels(1, 7, draft=2), "compiled")
 
 
 def with_drafts(offered, *, level, drafts=(2, 2, 2)):
@@ -93,7 +93,7 @@ def test_a_draft_is_no_step(offered, drafts, level, step, node):
 
 
 def test_a_draft_is_earlier_than_the_release_of_its_level():
-    release = Release("0.1.0", Levels(1, 7), "compiled")
+    release = Release("9.0.0", Levels(1, 7), "compiled")
     verdict = with_drafts((7, 6, 7), level=6, drafts=(0, 2, 0)).judge(release=release)
     assert (verdict.is_safe, verdict.step, verdict.node) == (True, "restart", 2)
     verdict = with_drafts((7, 7, 7), level=7).judge(release=release)
@@ -156,16 +156,9 @@ def test_a_node_that_might_not_start_again_is_not_stopped():
     assert (cluster.judge(2).is_safe, cluster.judge(2).findings) == (True, [line])
 
 
-@pytest.mark.parametrize(
-    ("own", "name"),
-    [
-        ({"findings": (finding("odd-disk", prevents_failover=True),)}, "odd-disk"),
-        ({"snapshot_is_lost": True}, "snapshot-lost"),  # of an earlier release
-    ],
-)
-def test_no_other_node_is_stopped_beside_an_unreliable_one(own, name):
-    cluster = Cluster()
-    cluster.change(3, **own)
+def test_no_other_node_is_stopped_beside_an_unreliable_one():
+    cluster, name = Cluster(), "odd-disk"
+    cluster.change(3, findings=(finding(name, prevents_failover=True),))
     for other in (1, 2):
         (obstacle,) = cluster.judge(other).obstacles
         assert obstacle.endswith(f"[{name}]")
@@ -245,9 +238,21 @@ def test_small_clusters_are_told_about_the_pause(voters):
 @pytest.mark.parametrize("node", [None, 2])
 @pytest.mark.parametrize("levels", [Levels(1, 2), Levels(4, 9)])
 def test_a_release_that_cannot_open_the_data(node, levels):
-    verdict = Cluster((3, 3, 3), level=3).judge(node, Release("0.1.0", levels, "compiled"))
+    verdict = Cluster((3, 3, 3), level=3).judge(node, Release("9.0.0", levels, "compiled"))
     assert (verdict.is_safe, verdict.step) == (False, "other-release")
     assert "cannot open the data of a cluster of level 3" in verdict.obstacles[0]
+
+
+@pytest.mark.parametrize("node", [None, 2, 3])
+def test_a_node_that_is_too_old_stops_the_upgrade(node):
+    cluster = Cluster()
+    cluster.change(3, version=OLDEST_PEER_RELEASE)
+    assert cluster.judge(node).is_safe
+    cluster.change(3, version="0.6.0")
+    verdict = cluster.judge(node)
+    assert (verdict.step, verdict.members[2].state) == ("other-release", "is too old")
+    (obstacle,) = verdict.obstacles
+    assert obstacle.startswith("node 3 runs release 0.6.0, which is too old for release 9.0.0: ")
 
 
 def test_no_step_back_is_advised_but_it_can_be_asked_for():

@@ -38,6 +38,7 @@ def status(node, address, *members, **changes):
         commit_index=1,
         last_applied=1,
         last_index=1,
+        durable_index=1,
         last_term=1,
         raft_state_bytes=1,
         snapshot_index=0,

@@ -1,4 +1,4 @@
-"""`quorate backup` of real clusters: under load, with TLS, and beside the first release."""
+"""`quorate backup` of real clusters: under load, and with TLS."""
 
 import contextlib
 import random
@@ -7,13 +7,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.cli.relay import relay
-from tests.integration.compatibility.released import NoHistoryError, released_program
 from tests.storage.backups import state_in, values_in
 from tests.support.cluster import Cluster, Connection, SteadyCluster
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 from tests.support.running import error_of, quorate
-from tests.support.steady import STEADY_QUORATE
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.cli.backups.download import download_backup
@@ -142,26 +140,3 @@ def test_tls_and_password(tmp_path):
         assert "give --password-file" in error_of(quorate(*command))
         assert quorate(*command, env={"QUORATE_PASSWORD": access.password.decode()}).returncode == 0
     assert values_in((tmp_path / "b.tar").read_bytes(), *LARGE) == list(LARGE.values())
-
-
-def test_one_upgraded_follower_of_the_first_release_is_enough(tmp_path):
-    try:
-        released = released_program()
-    except NoHistoryError as error:
-        pytest.skip(str(error))
-    with Machines(tmp_path / "machines", released) as machines:
-        nodes = machines.found(3)
-        with pytest.raises(CommandFailure, match="give an upgraded node"):
-            backup_from(machines.servers, tmp_path, timeout_s=86_400)
-        leader = machines.leader(nodes)
-        upgraded = [machine for machine in nodes if machine is not leader][-1]
-        upgraded.stop()
-        with Clerk(machines.servers) as clerk:
-            clerk.put("k", "while it was away", timeout=HANG_S)
-        upgraded.program = STEADY_QUORATE
-        upgraded.start()
-        machines.wait_until_up(upgraded)
-        saved = backup_from(machines.servers, tmp_path)
-    assert saved.server == upgraded.client
-    assert state_in(saved.path.read_bytes()).level == 1
-    assert values_in(saved.path.read_bytes(), "k") == [b"while it was away"]

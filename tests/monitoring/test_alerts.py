@@ -86,24 +86,20 @@ CASES = {
     ),
 }
 """For each alert: series with a sample a minute at whose end it fires, then some without it."""
-REPORTS = {'quorate_finding{name="disk-hangs"}': steady(0)}
-"""Shows that a node is of a release with findings."""
 UNREACHABLE = {'quorate_member_finding{name="member-unreachable",member="3"}': steady(1)}
-NO_LEADER = {"quorate_raft_has_leader": steady(0)}
 FINDING_CASES = {
     "QuorateDiskHangs": [
         *of('quorate_finding{name="disk-hangs"}', steady(1), steady(0), at_the_end(0, 1)),
         {'quorate_finding{name="slow-disk"}': steady(1)},
     ],
     "QuorateSlowDisk": of('quorate_finding{name="slow-disk"}', steady(1), at_the_end(0, 1, 5)),
-    "QuorateNoLeader": [NO_LEADER, NO_LEADER | REPORTS],
     "QuorateMemberUnreachable": [
         UNREACHABLE | {'quorate_raft_follower_in_touch{member="3"}': steady(1)},
         UNREACHABLE | {'quorate_raft_follower_in_touch{member="3"}': steady(0)},
     ],
     'QuorateFollowerSilent member="3"': [
-        {'quorate_member_finding{name="follower-silent",member="3"}': steady(1)} | REPORTS,
-        {'quorate_member_finding{name="follower-silent",member="2"}': steady(1)} | REPORTS,
+        {'quorate_member_finding{name="follower-silent",member="3"}': steady(1)},
+        {'quorate_member_finding{name="follower-silent",member="2"}': steady(1)},
     ],
     'QuorateLimitReached limit="work"': [
         {'quorate_limit_refusals_total{limit="work"}': growing(1)} | finding

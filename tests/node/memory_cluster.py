@@ -31,7 +31,7 @@ from quorate.testing.simulator.machines.scheduler import FIRST_UNIX_MS
 from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
 from quorate.testing.simulator.machines.server_disk import CLUSTER_ID
 from quorate.testing.simulator.settings import HEALTHY
-from quorate.wire.announcement import LEVELS, UNANNOUNCED_LEVELS
+from quorate.wire.announcement import LEVELS, RELEASE_PREFIX, Levels
 from quorate.wire.peer_hello import Hello
 
 SECOND = 1_000_000
@@ -39,7 +39,7 @@ START_MS = FIRST_UNIX_MS
 """The Unix time at which a cluster starts."""
 SEGMENT_SIZE = 32 * 1024
 """The size of a log segment, in bytes."""
-LEVEL_1 = UNANNOUNCED_LEVELS
+LEVEL_1 = Levels(1, 1)
 """The feature levels that a node of the first release supports."""
 MANY_TURNS = 10_000
 """More rounds than a cluster needs to settle in any of these tests."""
@@ -252,7 +252,7 @@ class Server(SimulatedServer):
             boot=1,
             client_address=client_address,
             levels=self.node.level.levels,
-            features=self._cluster.features,
+            features=(*self._cluster.features, RELEASE_PREFIX + self.node.overview.info.version),
             date_ms=self.clock.unix_ms,
             memory_bytes=self.node.overview.info.memory_bytes,
             machine=self._announced,

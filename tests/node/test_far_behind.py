@@ -6,12 +6,11 @@ A follower behind a slow line kept them for as long as bytes moved, and nothing 
 from collections import deque
 
 import pytest
-from msgspec.structs import replace
 from tests.node.memory_cluster import SECOND
 from tests.node.slow_entries import LONG, SlowCluster, outcomes
 
 from quorate.admin.explanation import explanation
-from quorate.raft.messages import AppendEntries, InstallSnapshot
+from quorate.raft.messages import InstallSnapshot
 from quorate.replica.settings import SnapshotSettings
 
 pytestmark = pytest.mark.long
@@ -47,29 +46,15 @@ def starve(cluster, server):
     server.receive = receive_little
 
 
-def hear_earlier_release(server):
-    receive = server.receive
-
-    def receive_without_pace(packet):
-        message = packet.message
-        if isinstance(message, AppendEntries):
-            message = replace(message, majority_applied=0, stalled_ms=None)
-        receive(replace(packet, message=message))
-
-    server.receive = receive_without_pace
-
-
 def explained(cluster):
     return "\n".join(explanation([server.node.status() for server in cluster.up])[0])
 
 
-@pytest.mark.parametrize("case", ["entries", "snapshot", "earlier leader"])
+@pytest.mark.parametrize("case", ["entries", "snapshot"])
 def test_follower_behind_a_slow_line(case):
     cluster = SlowCluster(snapshots=SnapshotSettings(max_raft_state=20_000))
     follower = cluster.followers[0]
     clients = listeners(cluster, follower)
-    if case == "earlier leader":
-        hear_earlier_release(follower)
     starve(cluster, follower)
     write_for(cluster, 9, 5_000 if case == "snapshot" else 1)
     reader = cluster.client(follower, ("GET", "k"))
@@ -129,16 +114,6 @@ def test_node_with_a_slow_processor(seconds):
     assert cluster.leader is not slow
     assert outcomes(writer) == [1]
     assert "applies entries too slowly" in explained(cluster)
-
-
-def test_long_entry_under_a_leader_of_an_earlier_release_sheds_no_client():
-    cluster = SlowCluster()
-    follower = cluster.followers[0]
-    hear_earlier_release(follower)
-    clients = listeners(cluster, follower)
-    cluster.stall(20)
-    cluster.wait(25)
-    assert not any(client.is_closed for client in clients)
 
 
 def elect_during_replay(*seconds):

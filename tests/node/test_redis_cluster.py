@@ -9,12 +9,11 @@ from tests.node.commands.both import as_dict
 from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.protocol.status import LinkFailure
-from quorate.wire.announcement import CLOCKS
 
 
 @pytest.fixture
 def cluster():
-    cluster = Cluster(features=(CLOCKS,))
+    cluster = Cluster()
     cluster.node_settings = replace(cluster.node_settings, is_cluster_enabled=True)
     for server in list(cluster.up):
         cluster.reboot(server)

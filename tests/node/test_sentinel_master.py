@@ -7,13 +7,12 @@ from tests.node.cluster.test_wall_clocks import read_clocks
 from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.protocol.status import LinkFailure
-from quorate.wire.announcement import CLOCKS
 
 
 @pytest.fixture
 def cluster():
     """Three nodes that notice when a peer falls silent."""
-    cluster = Cluster(features=(CLOCKS,))
+    cluster = Cluster()
     cluster.run_until_led()
     cluster.settle()
     return cluster

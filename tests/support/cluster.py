@@ -27,9 +27,9 @@ def has_caught_up(status, index):
     """Whether a node knows a leader, and has both applied and stored the log up to an index.
 
     A node may apply an entry before its own disk has it. If the node is stopped then, even
-    gracefully, its directory may lack the entry. Earlier releases report no `durable_index`.
+    gracefully, its directory may lack the entry. Release 0.1.0 reports no `durable_index`.
     """
-    is_stored = status.durable_index is None or status.durable_index >= index
+    is_stored = status.version == "0.1.0" or status.durable_index >= index
     return status.leader is not None and status.last_applied >= index and is_stored
 
 

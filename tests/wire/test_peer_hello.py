@@ -24,7 +24,7 @@ def test_new_fields_are_appended_to_the_hello_of_the_first_release() -> None:
     mine = msgspec.structs.replace(THEM, levels=Levels(1, 7), features=("a new kind of frame",))
     fields = msgspec.msgpack.decode(encode_hello(mine))
     known = msgspec.msgpack.decode(HELLO_OF_THE_FIRST_RELEASE)
-    appended = [[1, 7, 0], ["a new kind of frame"], None, None, 0, 0, None, {}, None, False, {}]
+    appended = [[1, 7, 0], ["a new kind of frame"], None, None, 0, 0, False, {}, None, False, {}]
     assert fields == [*known, *appended]
     assert decode_hello(encode_hello(mine)) == mine
 

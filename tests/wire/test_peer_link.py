@@ -176,22 +176,10 @@ def test_any_bytes_are_handled(data, stage):
         b.receive(encode_frame(FrameKind.MESSAGE, data) if stage == "framed" else data)
 
 
-@pytest.mark.parametrize(
-    ("reason", "code", "has_lost_data"),
-    [
-        ("any text", [True], True),
-        ("node {} has lost its data", [False], False),
-        ("node {} has lost its data", [], True),
-        ("node 99 has lost its data", [], False),
-    ],
-)
-def test_lost_data_is_read_from_the_text_only_without_a_code(
-    *, reason: str, code: list[bool], has_lost_data: bool
-) -> None:
-    a, b = caller(), listener()
-    b.receive(a.greet())
-    assert b.hello is not None
-    body = msgspec.msgpack.encode([reason.format(b.hello.sender), False, False, True, *code])
+@pytest.mark.parametrize("code", [True, False, None])
+def test_a_refusal_says_whether_data_was_lost(*, code: bool | None) -> None:
+    a = caller()
+    body = msgspec.msgpack.encode(["any text", False, False, True, code])
     with pytest.raises(PeerRefusedError) as raised:
         a.receive(MAGIC + encode_frame(FrameKind.REFUSAL, body))
-    assert raised.value.has_lost_data == has_lost_data
+    assert raised.value.has_lost_data is bool(code)

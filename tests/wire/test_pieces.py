@@ -6,14 +6,13 @@ import itertools
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.wire.helpers import connected, hello_of
+from tests.wire.helpers import connected
 
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.messages import AppendEntries, Forward, PreVote
 from quorate.raft.settings import Settings
 from quorate.wire.errors import PeerProtocolError
 from quorate.wire.peer_frame import FrameKind, FrameReader, encode_frame
-from quorate.wire.peer_link import PeerConnection
 from quorate.wire.pieces import (
     LARGE_MESSAGE_BYTES,
     LONGEST_QUEUEING_US,
@@ -194,19 +193,6 @@ def test_new_term_drops_unsent():
     line.run_until(10 * SECOND_US)
     assert sorted(line.arrived) == [1, 5]  # a part of message 1 had been sent
     assert not line.sender.is_carrying
-
-
-def test_first_release_gets_whole_frames():
-    old = PeerConnection(hello_of(2, None, features=()), max_frame_bytes=MIB)
-    new = PeerConnection(hello_of(1, 2), max_frame_bytes=MIB)
-    old.receive(new.greet())
-    old.accept()
-    new.receive(old.greet())
-    new.accept()
-    message = entries(1, 100_000)
-    assert old.receive(new.send([message], 0)) == [message]
-    assert not new.is_carrying
-    assert old.take_output(0) == b""
 
 
 @pytest.mark.long

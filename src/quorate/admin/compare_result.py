@@ -45,7 +45,7 @@ class RoundResult:
             for member in self._members
             if member.id == status.id and member.data_id in {"", status.data_id}
         }
-        known = [status.comparison for status in self._statuses.values() if status.comparison]
+        known = [status.comparison for status in self._statuses.values()]
         rounds = [each.round_index for each in known if each.round_index > self._after]
         self._index = max([self._index, *rounds])
         self.has_begun = any(
@@ -98,7 +98,7 @@ class RoundResult:
         return {
             node: status.comparison.digest
             for node, status in self._statuses.items()
-            if status.comparison is not None and self._state(node) == RoundState.DONE
+            if self._state(node) == RoundState.DONE
         }
 
     @property
@@ -117,7 +117,7 @@ class RoundResult:
 
     def _state(self, node: int) -> str:
         status = self._statuses.get(node)
-        if status is None or status.comparison is None:
+        if status is None:
             return _SILENT
         if self._index and status.comparison.round_index == self._index:
             return status.comparison.round_state

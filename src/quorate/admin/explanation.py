@@ -14,8 +14,6 @@ from quorate.node.findings.cluster import member_subject
 from quorate.node.findings.load import format_lag, lagging_members
 from quorate.protocol.status import FindingStatus, MemberStatus, NodeStatus
 
-_FAR_BEHIND_ENTRIES = 1000
-"""The lag threshold if the leader's release reports no lag. Steady load causes far less lag."""
 _RECOVERY_ADVICE = (
     "if a majority of the voters is lost for ever, `quorate recover` makes a new cluster from the "
     "data of one survivor"
@@ -146,19 +144,12 @@ def _running_but_silent(leader: NodeStatus, answering: Collection[int]) -> list[
     ]
 
 
-def _is_far_behind(member: MemberStatus, leader: NodeStatus) -> bool:
-    if leader.findings is not None:
-        return member.is_far_behind
-    is_receiving = any(sent.to == member.id for sent in leader.snapshots_sending)
-    return is_receiving or leader.commit_index - (member.match_index or 0) > _FAR_BEHIND_ENTRIES
-
-
 def _activities(leader: NodeStatus) -> list[str]:
     """Lists normal, temporary activities that should finish before a node is stopped."""
     lines = [
         f"node {member.id} is far behind, and catching up"
         for member in leader.members
-        if member.is_in_touch and _is_far_behind(member, leader)
+        if member.is_in_touch and member.is_far_behind
     ]
     lines += [
         f"node {node} is {format_lag(lag_ms)} behind the leader in applying writes"

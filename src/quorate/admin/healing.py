@@ -103,7 +103,7 @@ def _has_old_data(found: NodeStatus, member: MemberStatus | None) -> bool:
 
 
 def _check_is_needed(found: NodeStatus, *, force: bool) -> None:
-    is_disputed = found.comparison is not None and found.comparison.undecided is not None
+    is_disputed = found.comparison.undecided is not None
     if found.quarantine is None and not is_disputed and not force:
         raise _refusal(
             f"node {found.id} is not quarantined, or is healed already: see `quorate explain`. If "

@@ -28,8 +28,6 @@ _ANSWER_TIMEOUT_S = 2.0
 _PAUSE_S = 0.1
 _SILENCE_S = 2.0
 """A command that runs longer than this reports what it is waiting for."""
-_STAMP_UNKNOWN = "wrong number of arguments for 'quorate.level'"
-"""The error from a node of an earlier release when asked to relay a stamped `QUORATE.LEVEL`."""
 
 
 class _LeaderRoute(NamedTuple):
@@ -221,13 +219,9 @@ class LeaderClient:
 
     async def send(self, request: AdminRequest, earlier: set[Receipt], seen: NodeStatus) -> Receipt:
         """Sends a request to the leader. Raises `CommandFailure` on a permanent rejection."""
-        return await self._send(request, earlier, request_conditions(seen, request.member))
-
-    async def _send(
-        self, request: AdminRequest, earlier: set[Receipt], conditions: Sequence[str]
-    ) -> Receipt:
         assert self._leader is not None, "its status was asked for before"
         server, member = self._leader
+        conditions = request_conditions(seen, request.member)
         encoded = [
             str(each).encode() for each in (request.command, *request.arguments, *conditions)
         ]
@@ -249,8 +243,6 @@ class LeaderClient:
         if not isinstance(reply, ErrorReply):
             self._may_have_changed = True
             return Receipt.ACCEPTED
-        if conditions and reply.text.startswith(_STAMP_UNKNOWN):
-            return await self._send(request, earlier, ())
         if reply.code in TEMPORARY_CODES:
             return Receipt.DECLINED
         if Receipt.UNANSWERED in earlier:

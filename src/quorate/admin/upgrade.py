@@ -10,7 +10,6 @@ by the `later` one, each voter must have the entries that the leader had at the 
 """
 
 import math
-import re
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
@@ -22,7 +21,13 @@ from quorate.client.connection.ask import leader_among
 from quorate.compilation import HOW_TO_COMPILE
 from quorate.node.findings.catalogue import SharedFinding, findings_of, summarize
 from quorate.protocol.status import FindingStatus, MemberStatus, NodeStatus
-from quorate.wire.announcement import Levels, describe_rules
+from quorate.wire.announcement import (
+    Levels,
+    describe_rules,
+    describe_too_old,
+    is_too_old,
+    release_numbers,
+)
 
 _EXPLAIN = "run `quorate explain` to find out why"
 Step = Literal["restart", "raise-level", "done", "other-release"]
@@ -103,7 +108,7 @@ def judge(
     level = max((state.status.level for state in states if state.status), default=None)
     step: Step | None = None
     notes = []
-    found = _other_draft(states, release)
+    found = _other_draft(states, release) or _too_old(members, release)
     if found := found or _wrong_release(level, members if node is None else [], release):
         step, node = "other-release", None
     elif (node := node or _next_node(members)) is not None:
@@ -137,6 +142,7 @@ def offered_level(members: Sequence[MemberReport]) -> int:
 def _report(state: _MemberState, leader: NodeStatus | None, release: Release) -> MemberReport:
     member, status = state.member, state.status
     role = "voter" if member.votes else "learner"
+    is_old = status is not None and is_too_old(status.version, own=release.version)
     return MemberReport(
         id=member.id,
         role="leader" if leader is not None and leader.id == member.id else role,
@@ -144,23 +150,30 @@ def _report(state: _MemberState, leader: NodeStatus | None, release: Release) ->
         version=None if status is None else status.version,
         latest_level=None if status is None else status.latest_level,
         release=None if status is None else _compare(status, release),
-        state=state.problem or "ready",
+        state="is too old" if is_old else state.problem or "ready",
     )
 
 
 def _compare(status: NodeStatus, release: Release) -> str:
     """Compares the feature level and its draft first, because many commits share a version."""
     known = status.draft_level or status.latest_level
-    its = (known, status.draft or math.inf, _numbers(status.version))
-    own = (release.levels.highest, release.levels.draft or math.inf, _numbers(release.version))
+    its = (known, status.draft or math.inf, release_numbers(status.version))
+    own = (
+        release.levels.highest,
+        release.levels.draft or math.inf,
+        release_numbers(release.version),
+    )
     if its == own:
         return "this"
     return "earlier" if its < own else "later"
 
 
-def _numbers(version: str) -> list[int]:
-    """Returns major, minor and patch of a semantic version."""
-    return [int(number) for number in re.findall(r"[0-9]{1,9}", version)[:3]]
+def _too_old(members: Sequence[MemberReport], release: Release) -> list[str]:
+    return [
+        describe_too_old(member.id, member.version, own=release.version)
+        for member in members
+        if member.version is not None and is_too_old(member.version, own=release.version)
+    ]
 
 
 def _wrong_release(
@@ -286,7 +299,7 @@ def _lag(member: MemberStatus, status: NodeStatus, goal: NodeStatus) -> str:
     if status.id != goal.id:
         if (member.match_index or 0) < goal.last_index:
             return "is catching up"
-    elif status.durable_index is not None and status.durable_index < goal.last_index:
+    elif status.durable_index < goal.last_index:
         # While all followers are up, a leader can commit without its own disk.
         return "is waiting for its disk"
     return "is catching up" if status.last_applied < goal.commit_index else ""

@@ -47,14 +47,14 @@ class MemoryPlan:
         return max(self._max_memory_for_two_copies, rest * 4 // 7 // MIB * MIB)
 
     def max_memory_at(self, level: int) -> int:
-        """Returns `max_memory` for a cluster at this level, which may include older releases."""
+        """Returns `max_memory` for a cluster at this level."""
         return self.max_memory if level >= Since.LARGE_NODES else self._max_memory_for_two_copies
 
     @property
     def _max_memory_for_two_copies(self) -> int:
         """The limit that leaves room for two copies of the data, including its reserve.
 
-        The second copy is a script's journal, or a snapshot that an older release installs.
+        The second copy is a script's journal.
         """
         return max(self._shared // 5, (self._shared - _AMPLE_BYTES) * 2 // 5) // MIB * MIB
 

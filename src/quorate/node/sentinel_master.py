@@ -8,8 +8,7 @@ it names itself, so that commands wait for the election instead of failing to co
 Other clients, such as Jedis, subscribe on every sentinel, and change their master only when they
 receive `+switch-master`. Each node sends that message to its own subscribers, without going through
 the log. It does so when a former leader has fallen silent, and when the cluster drops any lost
-node's subscribers. That node may have named itself: during an election, or because it runs release
-0.4.0 or earlier.
+node's subscribers. That node may have named itself during an election.
 
 A handover alone is not announced. The former leader still serves its clients, and the message would
 make go-redis close connections that are in use and resend their writes. A closed link is not

@@ -1,7 +1,10 @@
 """Defines the status that a node reports (`QUORATE.STATUS`), and the facts it is built from.
 
 Different releases exchange `NodeStatus` as JSON. So never rename a field, and give each new field a
-default that is correct for earlier releases. `make reference` copies the docstrings to the manual.
+default that is correct for the previous release. Keep the older defaults too: `quorate upgrade
+--check` must decode the status of any release to say that it is too old.
+
+`make reference` copies the docstrings to the manual.
 """
 
 import enum
@@ -16,8 +19,6 @@ from quorate.protocol.predecessor import Predecessor
 
 EXPIRY_WARNING_MS = 30 * 86_400_000
 """The maximum time before a certificate's expiry at which warnings start."""
-LINK_NOT_MADE = "it was not made yet"
-"""The `trouble` of a link before the first attempt has ended."""
 ADOPTION_ADVICE = (
     "make the class's commands deterministic, and choose one node's state with `quorate adopt`, "
     "unless that is done (docs/develop/embedding/versions.md)"
@@ -119,22 +120,18 @@ class LinkStatus(msgspec.Struct, frozen=True):
     """How many times the connection was lost in the last 10 minutes."""
     failure: str = ""
     """Why the connection is down: `not-tried`, `port-closed`, `data-lost`, `refused` or `other`.
-    Empty while it is up, and in earlier releases.
+    Empty while it is up.
     """
 
     @property
     def is_untried(self) -> bool:
         """Whether the first attempt to connect has not ended yet."""
-        if self.failure:
-            return self.failure == LinkFailure.NOT_TRIED
-        return self.trouble == LINK_NOT_MADE
+        return self.failure == LinkFailure.NOT_TRIED
 
     @property
     def is_port_closed(self) -> bool:
         """Whether the connection was refused because no process listens on the peer's port."""
-        if self.failure:
-            return self.failure == LinkFailure.PORT_CLOSED
-        return "Connection refused" in self.trouble
+        return self.failure == LinkFailure.PORT_CLOSED
 
 
 class CertificateStatus(msgspec.Struct, frozen=True):
@@ -289,21 +286,21 @@ class DifferenceStatus(msgspec.Struct, frozen=True):
 class ComparisonStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The comparison of the replicas, as this node sees it."""
 
-    replies_index: int
+    replies_index: int = 0
     """The index of the last entry whose replies were compared with another member's."""
-    period_s: int
+    period_s: int = 0
     """The interval between comparison rounds; 0 if periodic rounds are off."""
-    proposed_index: int
+    proposed_index: int = 0
     """The log index of the last round that this node started as the current leader."""
-    round_index: int
+    round_index: int = 0
     """The log index of the latest round that this node applied; 0 if none since it started."""
-    round_state: str
+    round_state: str = ""
     """`computing`, `done`, `snapshotting`, `left-out` or `missed`; empty without a round."""
-    digest: str
+    digest: str = ""
     """The digest of the node's contents in that round, in hexadecimal; empty until computed."""
-    overdue_ms: int
+    overdue_ms: int = 0
     """The time since the contents were last compared, if a round is long overdue; otherwise 0."""
-    undecided: DifferenceStatus | None
+    undecided: DifferenceStatus | None = None
     """The first difference from a serving node that no majority has been able to decide."""
 
 
@@ -405,7 +402,7 @@ class NodeStatus(msgspec.Struct, frozen=True):
     peer_sockets: tuple[str, ...] = ()
     """The addresses on which the node listens for other nodes."""
     election_timeout_ms: int = 0
-    """The value of `--election-timeout-ms`; 0 in earlier releases."""
+    """The value of `--election-timeout-ms`."""
     order_stamp: str = ""
     """The `STAMP` value that keeps a membership request from running late; empty unless leader."""
     level: int = 1
@@ -424,8 +421,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
     """The state of the archive; None without `--archive`."""
     former_archive: str = ""
     """Where the data used to be archived, if the node now has no `--archive`; otherwise empty."""
-    durable_index: int | None = None
-    """The index of the last entry fsynced to the node's disk; None in earlier releases."""
+    durable_index: int = 0
+    """The index of the last entry fsynced to the node's disk."""
     refusals: tuple[RefusalStatus, ...] = ()
     """The limits that have recently caused the node to reject commands."""
     refused_connections: int = 0
@@ -460,8 +457,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
     """Why the node sends clients to other nodes: `quarantined`, `removed`, `unconfirmed` (reads
     through this node time out), or `behind` (see `far_behind_ms`). Otherwise empty.
     """
-    comparison: ComparisonStatus | None = None
-    """The state of the comparison with other replicas; None in earlier releases."""
+    comparison: ComparisonStatus = ComparisonStatus()
+    """The state of the comparison with other replicas."""
     quarantine: Quarantine | None = None
     """Why the node serves no data until it is healed; None if it is not quarantined."""
     cluster_identity: str = ""
@@ -478,8 +475,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
     """
     clocks: tuple[ClockStatus, ...] = ()
     """The members' wall clocks. Readings from before this node's clock last jumped are omitted."""
-    findings: tuple[FindingStatus, ...] | None = None
-    """The problems that the node has detected; None in earlier releases."""
+    findings: tuple[FindingStatus, ...] = ()
+    """The problems that the node has detected."""
     is_embedded: bool = False
     """Whether the node is embedded in an application, and therefore stores no keys."""
     snapshot_refusal: str = ""
@@ -498,10 +495,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
     """The nodes recently rejected because they belong to a second cluster with the same id."""
     preference: PreferenceStatus | None = None
     """The members that are preferred as leader; None if there is no preference."""
-    starved_percent: int | None = None
-    """The estimated share of the last 10 s that the node spent waiting for a CPU; None in earlier
-    releases.
-    """
+    starved_percent: int = 0
+    """The estimated share of the last 10 s that the node spent waiting for a CPU."""
     throttled_percent: int = 0
     """The share of the last 10 s in which the node slowed writes down for a lagging majority."""
     overload_rejections: int = 0

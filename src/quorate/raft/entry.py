@@ -28,10 +28,7 @@ class EntryKind(enum.IntEnum):
     The entry has data only if it bootstraps a recovered cluster (`storage.disaster`).
     """
     LEVEL = 3
-    """Sets the feature level: the rules by which later entries are applied.
-
-    Release 0.1.0 rejects a message with such an entry, so it never stores one.
-    """
+    """Sets the feature level: the rules by which later entries are applied."""
     DATE = 4
     """An operator's correction of the cluster's Unix time (`encode_date`). Since level 7."""
     COMPARISON = 7

@@ -84,12 +84,12 @@ class TimeoutNow(msgspec.Struct, frozen=True, array_like=True, tag=14, gc=False)
 class AppendEntries(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """The AppendEntries RPC (Raft §5.3); without entries it is a heartbeat (§5.2).
 
-    `time_ms` is the current cluster time; 0 from a leader of an earlier release.
+    `time_ms` is the current cluster time.
 
-    Raft only carries the last three fields (`Raft.report_pace`); an earlier release lacks them.
+    Raft only carries the last three fields (`Raft.report_pace`).
     `majority_applied` is the last entry that a majority has applied or is applying. `stalled_ms` is
-    how long a long command has held up the leader. `is_in_debt` asks the follower to hold slow
-    writes back.
+    how long a long command has held up the leader; None before the leader's first report.
+    `is_in_debt` asks the follower to hold slow writes back.
     """
 
     id: Number
@@ -117,13 +117,10 @@ class AppendEntriesAnswer(msgspec.Struct, frozen=True, array_like=True, tag=6, g
             of the conflicting term, or the one after the follower's last entry.
         conflict_term: on failure the term of the follower's entry at `prev_log_index`; 0 if it
             has none there.
-        applied_index: on success the last entry that the follower has applied or is applying; 0
-            from an earlier release.
+        applied_index: on success the last entry that the follower has applied or is applying.
         wants_commits: on success whether clients of the follower wait for what others write, so
-            that it should not learn of commits only with the next heartbeat. A leader of an earlier
-            release ignores it.
-        is_applying: whether the entry at `applied_index` is unfinished; False from an earlier
-            release.
+            that it should not learn of commits only with the next heartbeat.
+        is_applying: whether the entry at `applied_index` is unfinished.
     """
 
     id: Number
@@ -198,7 +195,7 @@ class ReadIndex(msgspec.Struct, frozen=True, array_like=True, tag=7, gc=False):
 class ReadIndexAnswer(msgspec.Struct, frozen=True, array_like=True, tag=8, gc=False):
     """The answer to `ReadIndex`; without `read_index` if the server does not lead.
 
-    `time_ms` is the current cluster time; 0 from an earlier release.
+    `time_ms` is the current cluster time.
     """
 
     id: Number

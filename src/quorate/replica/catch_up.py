@@ -10,8 +10,7 @@ catches up, because they would be outdated at once. But then each restart would 
 backlog. Both times are measured: the leader watches how fast the follower advances, and knows how
 long its own last snapshot took. The follower keeps storing and applying entries during the
 transfer. Once the snapshot is durable, the follower installs it like any other, and keeps the
-entries after it (Raft §7, Figure 13, step 6). An earlier release declines the snapshot, and
-continues with its log.
+entries after it (Raft §7, Figure 13, step 6).
 """
 
 from typing import Final

@@ -194,7 +194,7 @@ class FlowControl:
 
 
 def _finished(follower: FollowerState) -> int:
-    """Returns the last entry that a follower has applied. Early releases count as prompt."""
+    """Returns the last entry that a follower has applied, or stored if it has reported none."""
     if not follower.applied_index:
         return follower.match_index
     return follower.applied_index - follower.is_applying

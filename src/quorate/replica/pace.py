@@ -13,8 +13,7 @@ works for every cause: network, disk, CPU or snapshot. While a majority is execu
 the reported index stands still. Afterwards, a slower node gets a grace period proportional to that
 time.
 
-A leader that runs 0.3.0 or earlier reports neither its stall nor that index. A node then uses its
-own stall and the commit index instead.
+Until a new leader's first report, a node uses its own stall and the commit index instead.
 
 The reports themselves may queue up on a slow network link. Their timestamps then fall behind this
 node's clock. Clock drift looks the same, so the node uses a linearizable read to settle whether it

@@ -209,8 +209,8 @@ class Replica(Generic[QueryT, ResultT]):
         A large write that was already executed is answered from its session: another entry would
         carry it to all nodes again.
 
-        A very large write is not proposed before this node has applied the entry that sets level 2:
-        nodes of release 0.1.0 cannot receive it.
+        A very large write is not proposed before this node has applied the entry that sets level 2,
+        because level 1 does not allow it.
         """
         size = operation_bytes(operation)
         may_answer = size >= REPEATED_HERE_BYTES and not self.tasks.awaits_snapshot

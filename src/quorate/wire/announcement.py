@@ -8,10 +8,11 @@
 - A *feature* is a named extension of the peer protocol: a new kind of frame or message, or a field
   that must not be ignored. **A feature is used only with a node that has announced it**
   (`PeerConnection.hello`). It never changes what an entry does, and its name never changes meaning.
-
-Release 0.1.0 announces nothing. It supports only level 1, and no features.
+- The *release* is the version of the installed package. A node rejects peers whose release is
+  before `OLDEST_PEER_RELEASE`, so it needs no fallback for anything that this release supports.
 """
 
+import re
 from typing import Annotated
 
 import msgspec
@@ -71,26 +72,51 @@ def describe_rules(level: int, draft: int) -> str:
     return f"draft {draft} of level {level}" if draft else f"the released level {level}"
 
 
-UNANNOUNCED_LEVELS = Levels(1, 1)
-"""The levels of a node that announces none."""
-
 LEVELS = Levels(1, 11, draft=1)
 """The levels of this release."""
 
 LEVELS_WITHOUT_DRAFT = Levels(1, LEVELS.highest)
 """For tests and the simulator, which raise existing clusters to a draft as if it were released."""
 
-PIECES = "pieces"
-"""The node accepts large messages in pieces, and acknowledges each piece (`wire.pieces`)."""
-
 COMPARISON = "replica-comparison"
 """The node compares its replica against each `ReplicaReport` (`node.cluster.comparison`)."""
 
-CLOCKS = "clocks"
-"""The node answers requests for its clock (`wire.clock_message`)."""
+FEATURES = ("pieces", COMPARISON, "clocks")
+"""The features of this release.
 
-FEATURES = (PIECES, COMPARISON, CLOCKS)
-"""The features of this release."""
+Every accepted peer supports `pieces` (`wire.pieces`) and `clocks` (`wire.clock_message`), but
+release 0.7.0 uses them only with a node that announces them.
+"""
 
 RELEASE_PREFIX = "release-"
-"""A node announces this prefix plus its version as a feature, so that peers notice an upgrade."""
+"""A node announces this prefix plus its version as a feature."""
+
+OLDEST_PEER_RELEASE = "0.7.0"
+"""The oldest release whose nodes can be in one cluster with this release: the previous one."""
+
+
+def release_numbers(release: str) -> list[int]:
+    """Returns major, minor and patch of a version."""
+    return [int(number) for number in re.findall(r"[0-9]{1,9}", release)[:3]]
+
+
+def is_too_old(release: str, *, own: str) -> bool:
+    """Whether a node of `release` cannot be in one cluster with a node of the release `own`.
+
+    A development version precedes its release, and may lack any part of it. Nodes that report the
+    same version always accept each other, because a source tree reports the version that it had
+    when it was installed.
+    """
+    is_released = ".dev" not in release
+    oldest = (release_numbers(OLDEST_PEER_RELEASE), True)
+    return release != own and (release_numbers(release), is_released) < oldest
+
+
+def describe_too_old(node: int, release: str, *, own: str) -> str:
+    """Tells the operator how to upgrade a node that is too old. `release` is empty if unknown."""
+    runs = f"release {release}" if release else f"a release before {OLDEST_PEER_RELEASE}"
+    return (
+        f"node {node} runs {runs}, which is too old for release {own}: upgrade node by node to "
+        f"{OLDEST_PEER_RELEASE} first, or stop all nodes, upgrade them and start them again. Both "
+        "ways keep all data"
+    )

@@ -1,4 +1,4 @@
-"""The messages with which one node reads another node's clock (the `CLOCKS` feature).
+"""The messages with which one node reads another node's clock.
 
 The answer uses the same connection as the question, and echoes the time at which the question was
 sent. That gives the asking node an upper bound on the answer's age, whatever delayed it.

@@ -2,7 +2,7 @@
 
 Nodes of different releases must be able to talk, or at least to tell each other that they are
 incompatible. So the only change allowed to these messages and their frames is to append fields,
-which older nodes ignore.
+which older nodes ignore. The defaults let a node decode any release's hello, if only to reject it.
 """
 
 from typing import Annotated
@@ -12,10 +12,10 @@ import msgspec
 from quorate.codec.errors import DecodeError
 from quorate.codec.origin import NO_ORIGIN, Origin
 from quorate.raft.configuration import MAX_NODE_ID, NodeId
-from quorate.wire.announcement import UNANNOUNCED_LEVELS, Levels, MachineVersion
+from quorate.wire.announcement import RELEASE_PREFIX, Levels, MachineVersion
 
 PROTOCOL_VERSION = 2
-"""Never change this: the first release rejects other values. Use levels and features instead."""
+"""Never change this: every release rejects other values. Use levels and features instead."""
 
 MAX_HELLO_BYTES = 8192
 """The longest body of a `Hello` or `PeerRefusal`, and the most that an unknown peer can send."""
@@ -50,13 +50,13 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
             extensions must not be sent to it.
         first_term: the sender's term when its process started; None if unknown.
         first_index: the sender's last log index at that time; None if unknown.
-        date_ms: the sender's wall clock, in Unix milliseconds; 0 from an earlier release.
+        date_ms: the sender's wall clock, in Unix milliseconds; 0 if unknown.
         memory_bytes: the sender's memory limit; 0 if unknown.
-        has_data: whether the sender has an entry or a snapshot; None from an earlier release.
+        has_data: whether the sender has an entry or a snapshot.
         origin: the origin of the sender's cluster. A sender without data may still change it
             (`node.cluster.founding`).
         machine: the class that the sender replicates; None for any other state machine.
-        is_embedded: whether the sender runs in an application; false from an earlier release.
+        is_embedded: whether the sender runs in an application.
         hosts: the IP addresses at which the sender reaches other nodes, and its own unless it
             listens on a wildcard address. They are only hints (`server.peers.links`).
     """
@@ -72,22 +72,23 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
     member_since: int = 0
     life: _Text = ""
     has_joined: bool = False
-    levels: Levels = UNANNOUNCED_LEVELS
+    levels: Levels = Levels(1, 1)
     features: tuple[_Text, ...] = ()
     first_term: int | None = None
     first_index: int | None = None
     date_ms: int = 0
     memory_bytes: Annotated[int, msgspec.Meta(ge=0)] = 0
-    has_data: bool | None = None
+    has_data: bool = False
     origin: Origin = NO_ORIGIN
     machine: MachineVersion | None = None
     is_embedded: bool = False
     hosts: dict[NodeId, _Text] = {}
 
     @property
-    def shows_data(self) -> bool:
-        """Whether the sender has data, judged also by the fields that earlier releases send."""
-        return bool(self.has_data or self.first_index or self.member_since)
+    def release(self) -> str:
+        """The sender's version; empty if it announces none."""
+        names = (name for name in self.features if name.startswith(RELEASE_PREFIX))
+        return next(names, "").removeprefix(RELEASE_PREFIX)
 
 
 class PeerRefusal(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -100,7 +101,7 @@ class PeerRefusal(msgspec.Struct, frozen=True, array_like=True, gc=False):
             so, it must never run on this directory again.
         has_data: whether the rejecting node has an entry or a snapshot.
         has_lost_data: whether the cluster has recorded another data directory for the rejected
-            node. None from an earlier release, which reports this only in `reason`.
+            node. None means false.
     """
 
     reason: str

@@ -26,7 +26,6 @@ from quorate.codec.errors import DecodeError
 from quorate.codec.large import encode_message_parts, is_large_message
 from quorate.codec.peer import decode_message, encode_message
 from quorate.raft.messages import AppendEntries, Forward, PeerMessage
-from quorate.wire.announcement import CLOCKS, PIECES
 from quorate.wire.clock_message import ClockMessage, decode_clock_message, encode_clock_message
 from quorate.wire.errors import PeerProtocolError, PeerRefusedError
 from quorate.wire.peer_frame import FrameError, FrameKind, FrameReader, add_frame, encode_frame
@@ -38,7 +37,6 @@ from quorate.wire.peer_hello import (
     decode_refusal,
     encode_hello,
     encode_refusal,
-    reports_lost_data,
 )
 from quorate.wire.pieces import LARGE_MESSAGE_BYTES, PieceReceiver, PieceSender
 from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
@@ -172,9 +170,7 @@ class PeerConnection:
         """
         self._state = _State.CLOSED
         magic = b"" if self._greeted else MAGIC
-        refusal = PeerRefusal(
-            reason, was_removed, is_outdated, self._mine.shows_data, has_lost_data
-        )
+        refusal = PeerRefusal(reason, was_removed, is_outdated, self._mine.has_data, has_lost_data)
         return magic + encode_frame(FrameKind.REFUSAL, encode_refusal(refusal))
 
     def dismiss(self, reason: str) -> bytes:
@@ -190,8 +186,8 @@ class PeerConnection:
     def send(self, messages: Iterable[PeerMessage], now: int) -> bytes:
         """Encodes messages to a node that was accepted.
 
-        Large messages are sent in pieces if the other side supports that. They arrive in order, but
-        small messages may overtake them.
+        Large messages are sent in pieces. They arrive in order, but small messages may overtake
+        them.
 
         Args:
             messages: the messages, in order.
@@ -208,13 +204,13 @@ class PeerConnection:
             is_request = False
             if type(message) is AppendEntries or type(message) is Forward:
                 is_request, self._requests.sent_at = True, now
-                if is_large_message(message) and self._takes_pieces:
+                if is_large_message(message):
                     self._large.add(*encode_message_parts(message))
                     continue
             body = encode_message(message)
             assert len(body) <= self._max_frame_bytes
             may_need_pieces = len(body) > LARGE_MESSAGE_BYTES or self._large.is_busy
-            if may_need_pieces and self._goes_in_pieces(message, len(body)):
+            if may_need_pieces and _goes_in_pieces(message, len(body)):
                 self._large.add(body)
             else:
                 add_frame(frames, FrameKind.MESSAGE, [body])
@@ -233,10 +229,8 @@ class PeerConnection:
         return frames
 
     def send_clock_message(self, message: ClockMessage) -> bytes:
-        """Encodes a message to a node that was accepted; nothing if it lacks the feature."""
-        assert self._theirs is not None, "it was accepted"
-        if CLOCKS not in self._theirs.features:
-            return b""
+        """Encodes a message to a node that was accepted."""
+        assert self._accepted
         return encode_frame(FrameKind.CLOCK, encode_clock_message(message))
 
     def _enter_term(self, term: int) -> None:
@@ -247,20 +241,6 @@ class PeerConnection:
         """
         self._newest_term = term
         self._large.drop_unsent()
-
-    @property
-    def _takes_pieces(self) -> bool:
-        assert self._theirs is not None, "it was accepted"
-        return PIECES in self._theirs.features
-
-    def _goes_in_pieces(self, message: PeerMessage, length: int) -> bool:
-        if not self._takes_pieces:
-            return False
-        # These must not overtake an earlier large message, or they would be rejected.
-        needs_order = isinstance(message, Forward) or (
-            isinstance(message, AppendEntries) and bool(message.entries)
-        )
-        return needs_order or length > LARGE_MESSAGE_BYTES
 
     def take_output(self, now: int) -> bytes:
         """Returns the bytes to send after `receive`: receipts, and pieces that may be sent now."""
@@ -384,16 +364,21 @@ class PeerConnection:
             raise FrameError(f"{kind.name} out of turn")
         refusal = decode_refusal(body)
         self._state = _State.CLOSED
-        has_lost_data = refusal.has_lost_data
-        if has_lost_data is None:
-            has_lost_data = reports_lost_data(refusal.reason, self._mine.sender)
         raise PeerRefusedError(
             f"{self._name()} refuses this server: {_printable(refusal.reason)}",
             was_removed=refusal.was_removed,
             is_outdated=refusal.is_outdated,
             has_data=refusal.has_data,
-            has_lost_data=has_lost_data,
+            has_lost_data=bool(refusal.has_lost_data),
         )
+
+
+def _goes_in_pieces(message: PeerMessage, length: int) -> bool:
+    # These must not overtake an earlier large message, or they would be rejected.
+    needs_order = isinstance(message, Forward) or (
+        isinstance(message, AppendEntries) and bool(message.entries)
+    )
+    return needs_order or length > LARGE_MESSAGE_BYTES
 
 
 def _printable(text: str) -> str:

@@ -98,12 +98,11 @@ def test_a_lagging_member_adds_a_table_after_the_others():
         file, members = io.StringIO(), (member(1, "a:1"), member(2, "a:2", apply_lag_ms=lag_ms))
         load = {"starved_percent": 3, "throttled_percent": 40, "overload_rejections": 7}
         leader = answering(1, "a:1", role="leader", members=members, **load)
-        of_an_earlier_release = answering(2, "a:2")
-        print_tables([leader, of_an_earlier_release], file, is_terminal=False)
+        print_tables([leader, answering(2, "a:2")], file, is_terminal=False)
         return [" ".join(line.split()) for line in file.getvalue().splitlines()]
 
     assert rows(None) == rows(100) == rows(4200)[:3]
-    assert rows(4200)[5:] == ["1 0.0 s 3% 40% 7", "2 4.2 s - - -"]
+    assert rows(4200)[5:] == ["1 0.0 s 3% 40% 7", "2 4.2 s 0% - 0"]
 
 
 @pytest.mark.parametrize("width", [40, 60, 80, 200])

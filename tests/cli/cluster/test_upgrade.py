@@ -10,6 +10,8 @@ from tests.cli.fake_servers import fake_servers, member, status
 from tests.support.eventually import HANG_S
 from tests.support.running import QUORATE, Lines, error_of
 
+from quorate.wire.announcement import OLDEST_PEER_RELEASE
+
 pytestmark = pytest.mark.processes
 
 WAIT = f"--wait={HANG_S / 2}"
@@ -57,7 +59,8 @@ def test_it_waits_for_the_node_that_was_restarted(quorate, cluster, servers):
 async def test_it_warns_before_a_compiled_node_is_replaced():
     async with fake_servers(1) as (node,):
         own = member(1, node.address)
-        node.statuses = [status(1, node.address, own, role="leader", leader=1, build="compiled")]
+        installed = {"build": "compiled", "version": OLDEST_PEER_RELEASE}
+        node.statuses = [status(1, node.address, own, role="leader", leader=1, **installed)]
         ended = await asyncio.to_thread(
             subprocess.run,
             [*QUORATE, "upgrade", "--check", WAIT, f"--servers={node.address}"],

@@ -12,6 +12,7 @@ from tests.support.eventually import HANG_S, eventually
 
 from quorate.protocol.addresses import parse_address
 from quorate.raft.configuration import NodeId
+from quorate.wire.announcement import OLDEST_PEER_RELEASE, RELEASE_PREFIX
 from quorate.wire.peer_hello import Hello
 from quorate.wire.peer_link import PeerConnection
 
@@ -95,6 +96,7 @@ def test_members_and_removed_nodes(machines, node, answers):
             data_id=data_id,
             boot=2,
             client_address="127.0.0.1:1",
+            features=(RELEASE_PREFIX + OLDEST_PEER_RELEASE,),
         )
         with socket.create_connection(parse_address(node.peer), timeout=HANG_S) as caller:
             caller.sendall(PeerConnection(hello).greet())

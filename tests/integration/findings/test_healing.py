@@ -4,12 +4,6 @@ import subprocess
 import sys
 
 import pytest
-from tests.integration.compatibility.released import (
-    COMMIT,
-    LEVEL_6,
-    NoHistoryError,
-    released_python,
-)
 from tests.integration.load import AppendLoad, Ledger
 from tests.support.cluster import Connection
 from tests.support.eventually import HANG_S, eventually
@@ -139,17 +133,12 @@ if hasattr(quorate, "Redis"):
 """
 
 
-def test_own_clients_of_all_releases_go_to_another_node(machines):
-    try:
-        pythons = [released_python(commit) for commit in (COMMIT, LEVEL_6)]
-    except NoHistoryError as error:
-        pytest.skip(str(error))
+def test_own_clients_go_to_another_node(machines):
     sick, other, _ = machines.found(3)
     quarantine(machines, sick, "--shed-with-loading")
     assert call(sick, "GET", "k").code == "LOADING"
-    for python in (*pythons, (sys.executable,)):
-        subprocess.run([*python, "-c", _PROGRAM, sick.client], check=True, timeout=HANG_S)
-    assert call(other, "GET", "k") == b"ccrcr"
+    subprocess.run([sys.executable, "-c", _PROGRAM, sick.client], check=True, timeout=HANG_S)
+    assert call(other, "GET", "k") == b"cr"
 
 
 def test_a_quarantined_node_leaves_archive_and_backups_to_the_others(machines, tmp_path):

@@ -15,7 +15,7 @@ from tests.support.steady import STEADY_QUORATE
 
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import RequestVote
-from quorate.wire.announcement import LEVELS, UNANNOUNCED_LEVELS
+from quorate.wire.announcement import LEVELS, OLDEST_PEER_RELEASE, RELEASE_PREFIX, Levels
 from quorate.wire.peer_hello import PROTOCOL_VERSION, Hello
 from quorate.wire.peer_link import MAGIC, PeerConnection
 
@@ -35,6 +35,7 @@ def hello(shared_cluster):
         boot=1,
         client_address="127.0.0.1:1",
         levels=LEVELS,
+        features=(RELEASE_PREFIX + OLDEST_PEER_RELEASE,),
     )
 
 
@@ -103,8 +104,8 @@ def test_another_version(shared_cluster, hello):
     check_refusal(shared_cluster, vote_for(stranger), "node 2 speaks version", "same release")
 
 
-def test_the_first_release(shared_cluster, hello):
-    stranger = msgspec.structs.replace(hello, levels=UNANNOUNCED_LEVELS)
+def test_no_common_level(shared_cluster, hello):
+    stranger = msgspec.structs.replace(hello, levels=Levels(1, 1))
     why = "node 2 knows level 1", "install a release of quorate on node 2"
     check_refusal(shared_cluster, vote_for(stranger), *why)
 

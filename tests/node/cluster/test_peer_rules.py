@@ -11,8 +11,8 @@ from tests.wire.helpers import HELLO_OF_THE_FIRST_RELEASE, hello_of
 from quorate.node.cluster.peer_rules import is_outdated, member_since, refuse_reason
 from quorate.raft.configuration import Configuration, Member, Membership, NodeId
 from quorate.raft.ready import Acknowledged
-from quorate.wire.announcement import Levels
-from quorate.wire.peer_hello import decode_hello, encode_hello
+from quorate.wire.announcement import OLDEST_PEER_RELEASE, RELEASE_PREFIX, Levels
+from quorate.wire.peer_hello import Hello, decode_hello, encode_hello
 
 ME = hello_of(1, None)  # was connected to
 THEM = hello_of(2, 1)
@@ -64,10 +64,34 @@ def test_who_does_not_fit_is_refused_with_what_to_do(
 # --------------------------------------------------------------------- releases
 
 
-def test_the_first_release_knows_level_1_and_no_feature() -> None:
-    theirs = decode_hello(HELLO_OF_THE_FIRST_RELEASE)
-    assert (theirs.sender, theirs.levels, theirs.features) == (2, Levels(1, 1), ())
-    assert refuse_reason(ME, theirs, **MET) is None
+def running(release: str, hello: Hello) -> Hello:
+    return msgspec.structs.replace(hello, features=(*hello.features, RELEASE_PREFIX + release))
+
+
+@pytest.mark.parametrize("release", ["0.4.0", "0.6.0", "0.6.12", OLDEST_PEER_RELEASE + ".dev0"])
+def test_a_release_before_the_previous_one_is_rejected_with_the_way_forward(release: str) -> None:
+    assert refuse_reason(running("9.0.0", ME), running(release, THEM), **MET) == (
+        f"node 2 runs release {release}, which is too old for release 9.0.0: upgrade node by node "
+        f"to {OLDEST_PEER_RELEASE} first, or stop all nodes, upgrade them and start them again. "
+        "Both ways keep all data"
+    )
+
+
+def test_a_node_that_announces_no_release_is_too_old_whatever_else_differs() -> None:
+    mine = msgspec.structs.replace(ME, levels=Levels(7, 10), is_embedded=True)
+    reason = refuse_reason(running("9.0.0", mine), decode_hello(HELLO_OF_THE_FIRST_RELEASE), **MET)
+    assert f"node 2 runs a release before {OLDEST_PEER_RELEASE}, which is too old" in str(reason)
+
+
+@pytest.mark.parametrize(
+    "release", [OLDEST_PEER_RELEASE, OLDEST_PEER_RELEASE + "+vendor.1", "0.100.0.dev0", "10.0.0"]
+)
+def test_the_previous_release_and_later_ones_are_accepted(release: str) -> None:
+    assert refuse_reason(running("9.0.0", ME), running(release, THEM), **MET) is None
+
+
+def test_source_trees_that_report_the_same_old_version_accept_each_other() -> None:
+    assert refuse_reason(running("0.6.0", ME), running("0.6.0", THEM), **MET) is None
 
 
 def test_features_that_are_not_known_here_do_no_harm() -> None:
@@ -236,11 +260,10 @@ def test_of_two_processes_on_copies_of_a_directory_one_is_refused(
         (8, 5, 1, False),  # another leader may have replaced the acknowledged entries
         (8, 4, 8, True),  # a copy made while the node was running
         (8, 3, 20, True),
-        (8, None, None, False),  # earlier releases do not send these fields
     ],
 )
 def test_a_directory_that_lacks_what_its_node_has_acknowledged_is_known(
-    *, boot: int, first_term: int | None, first_index: int | None, is_late: bool
+    *, boot: int, first_term: int, first_index: int, is_late: bool
 ) -> None:
     previous = msgspec.structs.replace(THEM, life="a")
     theirs = msgspec.structs.replace(
@@ -275,5 +298,3 @@ def test_an_embedded_node_and_a_server_refuse_each_other() -> None:
     embedded = msgspec.structs.replace(THEM, is_embedded=True)
     assert "node 1 is a key/value server" in (refuse_reason(ME, embedded, **MET) or "")
     assert "node 1 is a key/value server" in (refuse_reason(embedded, ME, **NEVER_MET) or "")
-    of_earlier_release = msgspec.structs.replace(ME, client_address="")
-    assert refuse_reason(embedded, of_earlier_release, **NEVER_MET) is None

@@ -5,7 +5,7 @@ from tests.node.memory_cluster import SECOND, Cluster
 from tests.node.test_time import HOUR, ask, fail_over, power_failure
 
 from quorate.node.findings.date import DATE
-from quorate.wire.announcement import CLOCKS, Levels
+from quorate.wire.announcement import Levels
 from quorate.wire.clock_message import ClockAnswer
 
 DAY_MS = 86_400_000
@@ -13,7 +13,7 @@ DAY_MS = 86_400_000
 
 @pytest.fixture
 def cluster():
-    cluster = Cluster(features=(CLOCKS,))
+    cluster = Cluster()
     cluster.run_until_led()
     cluster.settle()
     return cluster
@@ -87,7 +87,7 @@ def test_late_answer_says_nothing_about_a_clock(cluster):
 @pytest.mark.parametrize("by_ms", [DAY_MS, -DAY_MS])
 @pytest.mark.long
 def test_correction_keeps_times_to_live_and_does_nothing_twice(size, by_ms):
-    cluster = Cluster(size=size, features=(CLOCKS,))
+    cluster = Cluster(size=size)
     cluster.run_until_led()
     cluster.run(SECOND)
     ask(cluster, "SET", "k", "v", "EX", 7200)
@@ -217,17 +217,6 @@ def test_finding_ends_on_followers_with_the_correction(cluster):
     ask(cluster, "QUORATE.DATE", "CORRECT", DAY_MS)
     cluster.run(SECOND // 5)
     assert not found(cluster)
-
-
-def test_followers_know_the_date_if_the_leader_does_not_tell_it(cluster):
-    """A leader of an earlier release is not asked for its clock."""
-    cluster.features = ()
-    cluster.set_clock_errors(dict.fromkeys((1, 2, 3), DAY_MS))
-    power_failure(cluster, HOUR)
-    assert not found(cluster)
-    cluster.set_clock_errors({})
-    power_failure(cluster, HOUR)
-    assert found(cluster) == {"date-differs": [1, 2, 3]}
 
 
 def test_follower_names_the_leader(cluster):

@@ -177,7 +177,6 @@ def test_advice_fits_an_embedded_node():
         ({"client_sockets": ("127.0.0.1:1", "192.0.2.1:1")}, True),
         ({"peer_sockets": ("[::]:2",)}, True),
         ({"peer_sockets": ("[::]:2",), "build": "compiled"}, False),
-        ({"peer_sockets": ("[::]:2",), "findings": None}, False),
     ],
 )
 def test_an_interpreted_core_counts_only_beyond_loopback(changes, is_found):

@@ -74,8 +74,3 @@ def test_lag_is_measured_in_time_and_not_in_entries():
 
     assert not any(reports_with(lag_s=2))
     assert list(reports_with(lag_s=20))[RESTART_S:] == [["follower-lagging"]] * (100 - RESTART_S)
-
-
-def test_the_status_of_an_earlier_release_is_checked_by_its_reader():
-    status = replace(unprotected_status(), findings=None)
-    assert names(findings_of(status)) == ["memory-unprotected"]

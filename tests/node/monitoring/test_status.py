@@ -165,7 +165,8 @@ def test_the_status_of_each_node(cluster):
             "max_memory": 0,
             "can_evict": False,
             "is_replaying": False,
-            "date_ms": pytest.approx(server.clock.unix_ms, abs=1),
+            # A follower learns the time from clock messages, which this cluster does not send.
+            "date_ms": pytest.approx(server.clock.unix_ms, abs=1) if server is leader else None,
             "clocks": [{"id": node, "clock_ms": server.clock.unix_ms} for node in (1, 2, 3)],
             "clock_ms": 0,
             "obstacle": "",

@@ -1,11 +1,9 @@
 """A follower that asks for it learns of a commit soon, unless an entry tells it earlier."""
 
-import msgspec
 from tests.raft.cluster import Cluster
 
-from quorate.codec.peer import decode_message
 from quorate.raft.leader.leader import COMMIT_NOTICE_US, QUIET_US
-from quorate.raft.messages import AppendEntries, AppendEntriesAnswer
+from quorate.raft.messages import AppendEntries
 from quorate.raft.settings import SPARE_DELAY_US, Settings
 
 
@@ -74,8 +72,3 @@ def test_spare_gets_its_entries_once_the_leader_is_idle():
     assert cluster[3].raft.last_index < index
     let_pass(cluster, COMMIT_NOTICE_US)
     assert cluster[3].raft.commit_index == index
-
-
-def test_follower_of_an_earlier_release_does_not_ask():
-    answer = decode_message(msgspec.msgpack.encode([6, 9, 1, True, 5, 0, 0]))
-    assert answer == AppendEntriesAnswer(9, 1, True, 5, 0, 0, wants_commits=False)

@@ -28,7 +28,6 @@ from quorate.server.peers.connection import HANDSHAKE_TIMEOUT_S, MAX_UNSENT_BYTE
 from quorate.server.peers.links import FIRST_BACKOFF_S, LONGEST_BACKOFF_S, PeerLinks
 from quorate.storage.store import Store
 from quorate.testing.simulator.machines.memory_disk import MemoryDisk
-from quorate.wire.announcement import FEATURES
 from quorate.wire.peer_hello import Hello
 from quorate.wire.peer_link import PeerConnection
 
@@ -198,10 +197,8 @@ async def test_messages_arrive_in_order(members):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("features", [FEATURES, ()], ids=["in pieces", "as one frame"])
-async def test_large_messages_arrive(members, features):
+async def test_large_messages_arrive(members):
     one, two = Peer(ONE, members[:2]), Peer(TWO, members[:2])
-    two.hello = msgspec.structs.replace(two.hello, features=features)
     large = Forward(id=1, term=1, data=random.Random(1).randbytes(3 * MIB))
     async with running(one, two):
         await one.await_change(TWO, up=True)
@@ -211,19 +208,17 @@ async def test_large_messages_arrive(members, features):
         received = [await two.messages.get() for _ in range(2)]
         assert sorted(message.id for _, message in received) == [1, 2]
         assert (ONE, large) in received
-        if features:
-            assert received[0] == (ONE, vote(2))
-            assert await one.carrying.get() == (TWO, True)
-            assert await one.carrying.get() == (TWO, False)
-            assert one.signs_of_life[TWO] > 1
-            assert two.signs_of_life[ONE] > 1
+        assert received[0] == (ONE, vote(2))
+        assert await one.carrying.get() == (TWO, True)
+        assert await one.carrying.get() == (TWO, False)
+        assert one.signs_of_life[TWO] > 1
+        assert two.signs_of_life[ONE] > 1
 
 
 @pytest.mark.parametrize("connects_back", [False, True])
 async def test_receipts_of_a_node_that_does_not_answer_are_no_sign_of_life(members, connects_back):
     way_back = str if connects_back else lambda _: members[2].peer_address
     one, two = Peer(ONE, members[:2]), Peer(TWO, members[:2], connect_address=way_back)
-    two.hello = msgspec.structs.replace(two.hello, features=FEATURES)
     async with running(one, two):
         await one.await_change(TWO, up=True)
         if connects_back:
@@ -448,18 +443,23 @@ async def test_a_slow_reader_loses_messages(members):
                 for _ in range(most + 5):
                     one.links.send(TWO, [message])
                 received: list[PeerMessage] = []
+
+                async def read():
+                    received.extend(connection.receive(await loop.sock_recv(accepted, MIB)))
+                    await loop.sock_sendall(accepted, connection.take_output(0))
+
                 while len(received) < 3:  # then there is room again
-                    received += connection.receive(await loop.sock_recv(accepted, MIB))
-                one.links.send(TWO, [vote(2)])
-                while received[-1] != vote(2):
-                    received += connection.receive(await loop.sock_recv(accepted, MIB))
+                    await read()
+                last = Forward(2, 1, b"")
+                one.links.send(TWO, [last])
+                while received[-1] != last:
+                    await read()
                 assert most - 3 <= len(received) - 1 <= most
 
 
 async def test_a_small_node_sends_heartbeats_while_a_large_message_waits(members):
     one, two = Peer(ONE, members), Peer(TWO, members)
-    one.hello = msgspec.structs.replace(one.hello, memory_bytes=96 * MIB, features=FEATURES)
-    two.hello = msgspec.structs.replace(two.hello, features=FEATURES)
+    one.hello = msgspec.structs.replace(one.hello, memory_bytes=96 * MIB)
     async with running(one, two):
         await one.await_change(TWO, up=True)
         one.links.send(TWO, [Forward(1, 1, bytes(16 * MIB))])
@@ -478,7 +478,7 @@ async def test_a_silent_machine_ends_a_busy_link(members, monkeypatch):
             accepted, _ = await accept_by_hand(listening, Peer(TWO, members).hello)
             with accepted:
                 await one.await_change(TWO, up=True)
-                one.links.send(TWO, [Forward(1, 1, bytes(8 * MIB))] * 8)
+                one.links.send(TWO, [Forward(1, 1, bytes(8192))] * 8192)  # too small for pieces
                 await one.await_change(TWO, up=False)
 
 

@@ -260,8 +260,7 @@ class _Download:
     def _error_of_reply(self, server: str, error: BackupRefusedError) -> _AttemptError:
         code, text = error.reply.code, error.reply.text
         if text.startswith("unknown command"):
-            text = "runs a release without QUORATE.BACKUP, or is not a node: give an upgraded node"
-            return _AttemptError(_FailureKind.REFUSED, f"{server} {text}")
+            return _AttemptError(_FailureKind.REFUSED, f"{server} {NO_NODE}")
         if code == "UNAVAILABLE":
             text = "cannot confirm with a majority that its data is current: see `quorate explain`"
             return _AttemptError(_FailureKind.NOT_NOW, f"{server} {text}")

@@ -33,7 +33,7 @@ async def _acknowledge(
     failures = {server: error.text for server, error in seen.errors.items()}
     for status in seen.statuses:
         server = status.client_address
-        if status.findings is None or server in failures:
+        if server in failures:
             continue
         try:
             reply = await ask(

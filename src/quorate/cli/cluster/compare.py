@@ -84,11 +84,6 @@ async def _compare(servers: Sequence[str], access: Access, timeout_s: float) -> 
 
 async def _begin(leader: NodeStatus, servers: Sequence[str], access: Access) -> None:
     """Asks the leader to start a round, directly or through another node."""
-    if leader.comparison is None:
-        raise CommandFailure(
-            f"the leader, node {leader.id}, has a release that cannot compare: upgrade all nodes",
-            ExitStatus.NOT_EXECUTED,
-        )
     if leader.is_embedded and leader.machine is None:
         raise CommandFailure(
             "the nodes of a `ReplicatedMachine` cannot be compared; those of a `Replicated` class "
@@ -106,6 +101,5 @@ async def _begin(leader: NodeStatus, servers: Sequence[str], access: Access) -> 
             continue
         if not isinstance(reply, ErrorReply) or reply.code == "TRYAGAIN":
             return
-        # A follower of an earlier release does not know the command.
-        if reply.code != "NOTLEADER" and not reply.text.startswith("unknown command"):
+        if reply.code != "NOTLEADER":
             raise CommandFailure(reply.text, ExitStatus.NOT_EXECUTED)

@@ -393,14 +393,12 @@ def _apply_lags(statuses: Sequence[NodeStatus]) -> dict[int, int]:
 
 
 def _reports_load(node: NodeStatus) -> bool:
-    names = {each.name for each in node.findings or ()}
+    names = {each.name for each in node.findings}
     return bool(lagging_members(node)) or any(each.name in names for each in LOAD.findings)
 
 
 def _load_row(node: NodeStatus, lags: Mapping[int, int]) -> list[str]:
     cells = [str(node.id), format_lag(lags[node.id]) if node.id in lags else "-"]
-    if node.starved_percent is None:
-        return [*cells, "-", "-", "-"]
     throttled = f"{node.throttled_percent}%" if node.role == "leader" else "-"
     return [*cells, f"{node.starved_percent}%", throttled, str(node.overload_rejections)]
 

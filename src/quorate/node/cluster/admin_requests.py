@@ -5,7 +5,7 @@ status contains a *stamp*, a string that identifies the leader's state and the c
 sender includes that stamp in the request. The leader executes the request only in the state that
 the sender has seen: in the same term, with the same members, and soon afterwards.
 
-A request without a stamp is executed whenever it arrives, as earlier releases expect.
+A request without a stamp is executed whenever it arrives.
 """
 
 from quorate.kv.errors import RefusedError
@@ -24,7 +24,7 @@ def not_leader_error(leader_address: str | None) -> RefusedError:
 def request_conditions(leader: NodeStatus, member: MemberStatus | None = None) -> list[str]:
     """Returns the arguments that tie a request to the leader's status and to the affected member.
 
-    The list is empty for a leader of an earlier release, which does not support these arguments.
+    The list is empty if the status is not a leader's, because only a leader issues stamps.
     """
     if not leader.order_stamp:
         return []

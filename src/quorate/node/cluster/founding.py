@@ -44,10 +44,9 @@ reject each other (`peer_rules`). An empty node that changes its origin keeps it
 
 A hello is sent only once on each link, so a node that changes its origin reconnects.
 
-Earlier releases do not know about origins. A bootstrap that includes such a node has no identity,
-and neither do clusters that those releases created. At level 7, each node computes an identity from
-the entry that sets the level. A node that receives a snapshot instead of that entry learns the
-identity from a hello.
+Data that was created before origins existed has no identity. At level 7, each node computes an
+identity from the entry that sets the level. A node that receives a snapshot instead of that entry
+learns the identity from a hello.
 """
 
 from collections import Counter
@@ -105,13 +104,13 @@ class Founding:
     @property
     def members_with_data(self) -> list[NodeId]:
         """The nodes known to have data. Any such node rules out a bootstrap."""
-        announcing_data = {node for node, hello in self._hellos.items() if hello.shows_data}
+        announcing_data = {node for node, hello in self._hellos.items() if hello.has_data}
         return sorted(announcing_data | self._refusing_with_data)
 
     @property
     def client_addresses(self) -> list[str]:
         """The client addresses that the nodes with data announced in their hellos."""
-        hellos = (hello for hello in self._hellos.values() if hello.shows_data)
+        hellos = (hello for hello in self._hellos.values() if hello.has_data)
         return sorted(hello.client_address for hello in hellos if hello.client_address)
 
     def lack_client_address(self, nodes: Collection[NodeId]) -> bool:
@@ -149,7 +148,7 @@ class Founding:
         self._hellos.pop(node, None)
         self._answered_at.pop(node, None)
         # Any process can claim to be a node, so limit the hellos kept from non-initial members.
-        if self._members.is_voter(node) or (hello.shows_data and len(self._hellos) < MAX_MEMBERS):
+        if self._members.is_voter(node) or (hello.has_data and len(self._hellos) < MAX_MEMBERS):
             self._hellos[node], self._answered_at[node] = hello, now
 
     def refused_by_data(self, node: NodeId) -> None:
@@ -215,8 +214,6 @@ class Founding:
             return best if self._names_me(best) else self.origin
         founders = {node: hello.data_id for node, hello in answers.items()}
         founders[self._raft.me] = self._identity.data_id
-        if any(hello.has_data is None for hello in answers.values()):  # an earlier release
-            return Origin(founders=founders)
         return new_origin(founders)
 
     def _answers(self, now: int) -> dict[NodeId, Hello]:
@@ -236,9 +233,9 @@ class Founding:
 
     def _origin_of_data(self, answers: dict[NodeId, Hello]) -> Origin:
         """Returns the origin with the most potential votes, among those of nodes with data."""
-        origins = [self._origin_of(hello) for hello in answers.values() if hello.shows_data]
+        origins = [hello.origin for hello in answers.values() if hello.has_data]
         holders = Counter(origin.identity for origin in origins)
-        empty = {node: hello.data_id for node, hello in answers.items() if not hello.shows_data}
+        empty = {node: hello.data_id for node, hello in answers.items() if not hello.has_data}
         empty[self._raft.me] = self._identity.data_id
 
         def rank(origin: Origin) -> tuple[int, str, bool]:
@@ -247,18 +244,12 @@ class Founding:
 
         return max(origins, key=rank, default=self.origin)
 
-    def _origin_of(self, hello: Hello) -> Origin:
-        """Returns the sender's origin, or ours for an initial member on an earlier release."""
-        is_named = self.origin.founders.get(hello.sender) == hello.data_id
-        return self.origin if hello.has_data is None and is_named else hello.origin
-
     def _may_vote(self) -> bool:
         if not self._members.voters:
             return True  # peers accept a joining node only with the directory in their member list
-        with_data = (hello for hello in self._hellos.values() if hello.shows_data)
+        with_data = (hello for hello in self._hellos.values() if hello.has_data)
         return self._names_me(self.origin) and (
-            not self.members_with_data
-            or any(self._origin_of(hello) == self.origin for hello in with_data)
+            not self.members_with_data or any(hello.origin == self.origin for hello in with_data)
         )
 
     def _names_me(self, origin: Origin) -> bool:

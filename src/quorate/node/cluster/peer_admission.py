@@ -52,6 +52,7 @@ from quorate.protocol.levels import Since
 from quorate.protocol.status import FOUNDED_TWICE
 from quorate.raft.configuration import Membership, NodeId
 from quorate.raft.ready import Acknowledged
+from quorate.wire.announcement import is_too_old
 from quorate.wire.peer_certificate import Certificate, why_unproven
 from quorate.wire.peer_hello import Hello, PeerRefusal
 
@@ -144,8 +145,7 @@ class PeerAdmission(Generic[LinkT]):
         data_ids: the data directories of other nodes, as they were remembered.
         given_addresses: the peer addresses that the operator configured. They are needed if many
             nodes have moved while all were down, because then none can announce its address.
-        founding: chooses this node's origin. Without it, the node behaves like one of an earlier
-            release.
+        founding: chooses this node's origin. Without it, the node announces no origin and no data.
     """
 
     def __init__(
@@ -179,7 +179,7 @@ class PeerAdmission(Generic[LinkT]):
     def hello_to(self, peer: NodeId | None, *, date_ms: int = 0) -> Hello:
         """Returns this node's hello to a peer; `peer` is None on an incoming link."""
         since = member_since(self._hello.data_id, self._hello.sender, self._membership)
-        has_data = None if self._founding is None else self._founding.has_data
+        has_data = self._founding is not None and self._founding.has_data
         return msgspec.structs.replace(
             self._hello, to=peer, member_since=since, date_ms=date_ms, has_data=has_data
         )
@@ -209,7 +209,7 @@ class PeerAdmission(Generic[LinkT]):
             return None
         hello = self._links[link].hello
         is_founder = self._hello.origin.founders.get(peer) == hello.data_id  # saves a call
-        if is_founder or hello.has_data is not False or not self._is_omitted(hello):
+        if is_founder or hello.has_data or not self._is_omitted(hello):
             return link
         committed = self._membership.committed
         member = None if committed is None else committed.member(peer)
@@ -325,12 +325,15 @@ class PeerAdmission(Generic[LinkT]):
 
     def _must_learn_of_data(self, theirs: Hello) -> bool:
         """Whether a peer would reject us once we have data, or withholds messages until then."""
-        if theirs.has_data is None:
-            return False
         return theirs.origin != self._hello.origin or self._is_omitted(self._hello)
 
     def _note_hello(self, mine: Hello, theirs: Hello, now: int) -> None:
-        """Passes a hello to `Founding`, unless the connection reached the wrong node."""
+        """Passes a hello to `Founding`, unless the connection reached the wrong node.
+
+        A node that is too old may have data without announcing it, so it counts as silent.
+        """
+        if is_too_old(theirs.release, own=mine.release):
+            return
         is_meant = theirs.to in (None, mine.sender) and mine.to in (None, theirs.sender)
         is_peer = theirs.cluster_id == mine.cluster_id and theirs.sender != mine.sender
         if self._founding is not None and is_meant and is_peer:
@@ -557,7 +560,7 @@ class PeerAdmission(Generic[LinkT]):
             was_removed=theirs.cluster_id == self._hello.cluster_id
             and was_removed(theirs, self._membership),
             is_outdated=is_outdated(theirs, previous, acknowledged),
-            has_data=mine.shows_data,
+            has_data=mine.has_data,
             has_lost_data=isinstance(reason, LostDataReason),
         )
 

@@ -8,14 +8,14 @@ from quorate.protocol.levels import Since
 from quorate.protocol.status import FOUNDED_TWICE
 from quorate.raft.configuration import Membership, NodeId
 from quorate.raft.ready import Acknowledged
-from quorate.wire.announcement import describe_rules
+from quorate.wire.announcement import describe_rules, describe_too_old, is_too_old
 from quorate.wire.peer_hello import Hello
 
 
 class LostDataReason(str):
     """The reason for rejecting a member whose data directory is not the one the cluster knows.
 
-    Earlier releases recognise the text by its first words, so keep those (`reports_lost_data`).
+    A rejoining node recognises the text by its first words, so keep those (`reports_lost_data`).
     """
 
     __slots__ = ()
@@ -65,13 +65,13 @@ def _is_of_other_founding(
 ) -> bool:
     """Whether the nodes hold data from two clusters that were bootstrapped with the same id."""
     origin = mine.origin
-    if not (mine.has_data and theirs.shows_data and origin.identity):
+    if not (mine.has_data and theirs.has_data and origin.identity):
         return False
     if theirs.origin.identity:
         return theirs.origin.identity != origin.identity
     # If this cluster was bootstrapped with an identity, data without an identity predates it. The
-    # exception is data that a node on an earlier release received from this cluster. Such nodes may
-    # join a cluster that was created from old data.
+    # exception is data that a node received from this cluster while it ran a release without
+    # origins. Such nodes could join a cluster that was created from old data.
     if not origin.founders or (origin.predecessors and mine.levels.lowest < Since.CLUSTER_IDENTITY):
         return False
     member = membership.configuration.member(theirs.sender)
@@ -119,7 +119,9 @@ def refuse_reason(
             f"node {they} belongs to cluster {theirs.cluster_id!r} and node {me} to cluster "
             f"{mine.cluster_id!r}: check the members' peer addresses and data directories"
         )
-    rules_reason = _machine_reason(mine, theirs) or _level_reason(mine, theirs)
+    rules_reason = (
+        _age_reason(mine, theirs) or _machine_reason(mine, theirs) or _level_reason(mine, theirs)
+    )
     if rules_reason is not None:
         return rules_reason
     address_reason = _address_reason(mine, theirs)
@@ -204,6 +206,13 @@ def _founding_reason(mine: Hello, theirs: Hello) -> str:
     )
 
 
+def _age_reason(mine: Hello, theirs: Hello) -> str | None:
+    """Returns the reason for rejecting a peer whose release is too old."""
+    if is_too_old(theirs.release, own=mine.release):
+        return describe_too_old(theirs.sender, theirs.release, own=mine.release)
+    return None
+
+
 def _machine_reason(mine: Hello, theirs: Hello) -> str | None:
     """Returns the reason for rejecting a peer that replicates a different class.
 
@@ -211,8 +220,7 @@ def _machine_reason(mine: Hello, theirs: Hello) -> str | None:
     allows a more precise error.
     """
     for program, other in ((mine, theirs), (theirs, mine)):
-        # An embedded node of an earlier release has no port for clients.
-        if program.is_embedded and not other.is_embedded and other.client_address:
+        if program.is_embedded and not other.is_embedded:
             return (
                 f"node {program.sender} is embedded in an application, and node {other.sender} "
                 "is a key/value server: check the members' addresses"

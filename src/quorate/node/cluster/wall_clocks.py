@@ -19,9 +19,7 @@ from quorate.raft.clock import MAX_SILENCE_US
 from quorate.raft.configuration import NodeId
 from quorate.replica.records import Calendar
 from quorate.replica.replica import Replica
-from quorate.wire.announcement import CLOCKS
 from quorate.wire.clock_message import ClockAnswer
-from quorate.wire.peer_hello import Hello
 
 AGREEMENT_MS = 2_000
 """Two clocks agree if they differ by at most this much."""
@@ -71,18 +69,9 @@ class WallClocks:
         self._read_at: dict[NodeId, int] = {}
         self._jumped_at = 0
         self._missed_ms = 0  # in suspensions, since the cluster's Unix time was last checked
-        self._earlier_releases: set[NodeId] = set()
         self._date: _DateReading | None = None
 
     # ------------------------------------------------------------------ clocks
-
-    def announced(self, hello: Hello, now: int) -> None:
-        """Records the clock of a node that connects, and whether it answers clock requests."""
-        self.read(hello.sender, hello.date_ms, now)
-        if CLOCKS in hello.features:
-            self._earlier_releases.discard(hello.sender)
-        else:
-            self._earlier_releases.add(hello.sender)
 
     def read(self, node: NodeId, clock_ms: int, now: int) -> None:
         """Records what the clock of a node shows, in milliseconds since 1970."""
@@ -116,13 +105,11 @@ class WallClocks:
 
     def is_silent(self, node: NodeId, now: int) -> bool:
         """Whether a node has stopped answering. Followers exchange no other regular messages."""
-        if node in self._earlier_releases:
-            return False
         return node not in self._read_at or now > self._read_at[node] + _SILENCE_US
 
     def compare(self, now: int) -> None:
         """Passes the majority's Unix time to the replica, after clocks or voters have changed."""
-        # Level 1 has no Unix times, and its logs must stay as release 0.1.0 writes them.
+        # Level 1 has no Unix times, so its logs must contain none.
         if self._replica.state.latest_level >= Since.DATES:
             self._replica.set_date(self.majority_date(now), now)
 
@@ -153,21 +140,15 @@ class WallClocks:
 
         A follower cannot tell whether it is missing an entry that changed the Unix time.
         """
-        return self._own_date(now) if self._raft.is_leader else None
-
-    def _own_date(self, now: int) -> int | None:
         raft, state = self._raft, self._replica.state
-        if state.level < Since.DATES or state.last_applied_term != raft.current_term:
+        is_informed = raft.is_leader and state.last_applied_term == raft.current_term
+        if not is_informed or state.level < Since.DATES:
             return None
-        time_ms = raft.time_ms(now)
-        return time_ms + state.calendar.offset_ms if time_ms or raft.is_leader else None
+        return raft.time_ms(now) + state.calendar.offset_ms
 
     def cluster_date(self, now: int) -> int | None:
         """Returns the cluster's Unix time, even during an election; None if it is unknown."""
-        # A leader on an earlier release does not report the time. It cannot correct the time
-        # either, so a follower cannot have missed a correction.
-        uses_own = self._raft.is_leader or self._raft.leader in self._earlier_releases
-        if uses_own and (date_ms := self._own_date(now)) is not None:
+        if (date_ms := self.date_as_leader(now)) is not None:
             self._note_date(date_ms, now)
         date = self._date
         if date is None or date.calendar != self._replica.state.calendar:

@@ -49,19 +49,15 @@ _RANKS = {"critical": 0, "warning": 1, "notice": 2}
 def findings_of(status: NodeStatus) -> tuple[FindingStatus, ...]:
     """Returns the findings that a node reports, plus those that a single status proves.
 
-    The additions are evident findings that are still within their delay, and the findings of a node
-    whose release reports none.
+    The additions are evident findings that are still within their delay.
     """
-    reported = status.findings or ()
-    known = {(each.name, each.subject) for each in reported}
-    return reported + tuple(
+    known = {(each.name, each.subject) for each in status.findings}
+    return status.findings + tuple(
         fitted(finding.describe(occurrence, age_ms=0), status)
         for finding in FINDINGS
-        if finding.is_evident or status.findings is None
+        if finding.is_evident
         for occurrence in finding.detect(status)
-        if (finding.is_evident or not finding.delay_of(occurrence))
-        and occurrence.backlog is None
-        and (finding.name, occurrence.subject) not in known
+        if occurrence.backlog is None and (finding.name, occurrence.subject) not in known
     )
 
 

@@ -282,12 +282,11 @@ def _follower_lagging(status: NodeStatus) -> Iterator[Occurrence]:
 )
 def _follower_slow(status: NodeStatus) -> Iterator[Occurrence]:
     for member in _followers(status):
-        if member.is_in_touch and (member.answer_ms or 0) > status.election_timeout_ms / 2 > 0:
+        if member.is_in_touch and (member.answer_ms or 0) > status.election_timeout_ms / 2:
             yield Occurrence(
                 f"{_name(member)} takes {member.answer_ms} ms to answer, more than half an "
                 f"election timeout ({status.election_timeout_ms} ms)",
                 member_subject(member.id),
-                delay_s=0 if status.findings is None else None,  # an earlier release keeps no ages
             )
 
 
@@ -337,7 +336,7 @@ def _stored_by(voters: list[MemberStatus], leader: NodeStatus) -> Iterator[int]:
     """Yields each responsive voter's last stored index. One catching up counts as up to date."""
     for voter in voters:
         if voter.id == leader.id:
-            yield leader.last_index if leader.durable_index is None else leader.durable_index
+            yield leader.durable_index
         elif voter.is_in_touch:
             yield leader.commit_index if voter.is_far_behind else voter.match_index or 0
 

@@ -58,7 +58,7 @@ def _slow_disk(status: NodeStatus) -> Iterator[Occurrence]:
     disk = status.disk
     is_usual = 2 * disk.slow_writes > disk.recent_writes and disk.slow_ms >= _LEAST_SLOW_MS
     if disk.slow_writes >= _LEAST_SLOW_WRITES and (is_usual or disk.slow_ms >= _MUCH_SLOW_MS):
-        is_starved = (status.starved_percent or 0) >= START_PERCENT
+        is_starved = status.starved_percent >= START_PERCENT
         doubt = ", perhaps only because the node waits for a CPU" if is_starved else ""
         yield Occurrence(
             f"its disk took {disk.slow_ms // disk.slow_writes} ms on average for "

@@ -143,8 +143,7 @@ def _connections_refused(status: NodeStatus) -> Iterator[Occurrence]:
     "QUORATE_COMPILE=0",
 )
 def _core_interpreted(status: NodeStatus) -> Iterator[Occurrence]:
-    # The advice does not fit releases without findings, which compile differently or not at all.
-    if status.findings is not None and should_be_compiled(status):
+    if should_be_compiled(status):
         yield Occurrence("its core is interpreted, which is two to five times slower")
 
 

@@ -33,7 +33,7 @@ _MORE_CPU = "raise the node's CPU limit, or move other applications off its mach
     delay_s=_DELAY_S,
 )
 def _leader_starved(status: NodeStatus) -> Iterator[Occurrence]:
-    percent = status.starved_percent or 0
+    percent = status.starved_percent
     if status.role == "leader" and percent >= END_PERCENT:
         blocked = ", or the application blocks its event loop," if status.is_embedded else ""
         yield Occurrence(

@@ -48,7 +48,7 @@ def _replica_quarantined(status: NodeStatus) -> Iterator[Occurrence]:
 )
 def _replicas_differ(status: NodeStatus) -> Iterator[Occurrence]:
     comparison = status.comparison
-    if comparison is not None and comparison.undecided is not None and status.quarantine is None:
+    if comparison.undecided is not None and status.quarantine is None:
         action = f"{_FIND_COMMAND}, then choose one node's state with `quorate adopt`"
         yield Occurrence(
             f"{comparison.undecided}, and no majority tells which side is right",
@@ -97,7 +97,7 @@ def _command_undecided(status: NodeStatus) -> Iterator[Occurrence]:
 )
 def _replica_not_compared(status: NodeStatus) -> Iterator[Occurrence]:
     comparison = status.comparison
-    if comparison is not None and comparison.overdue_ms:
+    if comparison.overdue_ms:
         yield Occurrence(
             f"its contents were not compared for {format_duration(comparison.overdue_ms)}, though "
             f"compare-period-s is {comparison.period_s}"

@@ -69,12 +69,12 @@ def _processor_s(node: Sources) -> float | None:
 
 
 def _findings(status: NodeStatus) -> Samples:
-    present = {each.name for each in status.findings or ()}
+    present = {each.name for each in status.findings}
     return {(each.name, each.severity): each.name in present for each in FINDINGS}
 
 
 def _member_findings(status: NodeStatus) -> Samples:
-    about = ((each.name, member_of(each)) for each in status.findings or ())
+    about = ((each.name, member_of(each)) for each in status.findings)
     return {(name, member): 1 for name, member in about if member is not None}
 
 
@@ -533,7 +533,7 @@ METRICS = (
     Metric(
         "quorate_cpu_starved_ratio",
         "Estimated share of the last 10 s that this node spent waiting for a CPU.",
-        lambda node: (node.status.starved_percent or 0) / 100,
+        lambda node: node.status.starved_percent / 100,
     ),
     Metric(
         "process_start_time_seconds",

@@ -25,7 +25,6 @@ from quorate.node.service import machine_of
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import (
-    LINK_NOT_MADE,
     ArchiveStatus,
     FileProblem,
     LinkFailure,
@@ -52,7 +51,7 @@ class _Link:
     """The state of an outgoing link, and when it was lost."""
 
     def __init__(self) -> None:
-        self.error = LINK_NOT_MADE  # empty while it is up
+        self.error = "it was not made yet"  # empty while it is up
         self.failure: str = LinkFailure.NOT_TRIED
         self.lost_at: deque[int] = deque(maxlen=MAX_LOSSES)
 
@@ -272,7 +271,6 @@ class Overview:
             resident_bytes=info.measure_memory(),
             has_listen_options=info.has_listen_options,
             is_moving_large_message=moved_at is not None and now < moved_at + _LARGE_MESSAGE_US,
-            findings=(),
             is_embedded=info.is_embedded,
             former_archive="" if server is None else server.former_archive(),
             client_sockets=info.client_sockets,

@@ -42,7 +42,7 @@ class ClusterUpkeep(NodePart):
         if hello.is_embedded:
             self._members.announced(hello.sender, hello.data_id, hello.client_address)
         self._level.announced(hello.sender, hello.levels)
-        self._level.dates.announced(hello, now)
+        self._level.dates.read(hello.sender, hello.date_ms, now)
         self._level.dates.read(self._raft.me, date_ms, now)
         self._comparer.announced(hello.sender, takes_reports=COMPARISON in hello.features)
         self._compare_clocks(now)

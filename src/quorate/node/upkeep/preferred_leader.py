@@ -28,7 +28,6 @@ from quorate.node.turn import NodePart, NodeParts
 from quorate.protocol.levels import Since
 from quorate.protocol.status import PreferenceStatus
 from quorate.raft.configuration import NodeId
-from quorate.wire.announcement import RELEASE_PREFIX
 from quorate.wire.peer_hello import Hello
 
 MAX_DOUBLINGS = 7
@@ -133,9 +132,8 @@ class PreferredLeader(NodePart):
     def peer_announced(self, hello: Hello, _date_ms: int, _now: int) -> None:
         parts = self.parts
         self._healthy_since.pop(hello.sender, None)  # a restart may fit between two checks
-        releases = {name for name in hello.features if name.startswith(RELEASE_PREFIX)}
         if (
-            releases <= {RELEASE_PREFIX + parts.info.version}
+            hello.release == parts.info.version
             and hello.levels.highest == parts.settings.levels.highest
             and hello.machine == parts.service.announced
         ):

@@ -159,7 +159,7 @@ class PeerLinks:
         self._handshakes: Handshakes | None = None
         if tls is not None:
             reason = _EMBEDDED_NEEDS_TLS if hello.is_embedded else _NEEDS_TLS
-            refusal = PeerConnection(hello).refuse(reason)
+            refusal = PeerConnection(self._admission.hello_to(None)).refuse(reason)
             self._handshakes = Handshakes(
                 lambda _hello: tls.contexts.from_peers,
                 self._new_incoming,

@@ -20,7 +20,7 @@ from quorate.testing.simulator.machines.network import ClientStream, Dial
 from quorate.testing.simulator.machines.server import SimulatedServer
 from quorate.testing.simulator.settings import RunOptions
 from quorate.testing.simulator.workloads.expiry import UnixTimeCheck
-from quorate.wire.announcement import LEVELS, LEVELS_WITHOUT_DRAFT, UNANNOUNCED_LEVELS, Levels
+from quorate.wire.announcement import LEVELS, LEVELS_WITHOUT_DRAFT, Levels
 from quorate.wire.resp_client import ReplyParser, encode_command
 
 _FIRST_LEVELS = (
@@ -70,7 +70,7 @@ class Upgrade:
         shares = _SHARES_WITH_COLLECTIONS if options.collections else _SHARES
         (first_level,) = rng.choices(_FIRST_LEVELS, shares)
         begins_with_latest = first_level == LEVELS.highest
-        earlier = UNANNOUNCED_LEVELS if begins_with_latest else Levels(1, first_level)
+        earlier = Levels(1, 1 if begins_with_latest else first_level)
         behind = rng.sample(running, rng.randint(0, minority)) if begins_with_latest else servers
         unix_time.spread_ms = spread_ms = rng.choice(_SPREADS_MS)
         for server in servers:

@@ -38,7 +38,7 @@ from quorate.testing.simulator.machines.server_disk import (
 )
 from quorate.testing.simulator.machines.timing import DrawnTiming, Processor, Slices, Timing
 from quorate.testing.simulator.settings import ServerSettings
-from quorate.wire.announcement import FEATURES
+from quorate.wire.announcement import FEATURES, RELEASE_PREFIX
 from quorate.wire.peer_hello import Hello
 
 _SLICED_TABLE = msgspec.structs.replace(
@@ -273,7 +273,7 @@ class SimulatedServer:
             has_joined=not self.founders,
             life=f"{self.id}-{self.happened['started']}",
             levels=self.levels,
-            features=FEATURES,
+            features=(*FEATURES, RELEASE_PREFIX + node.overview.info.version),
             first_term=node.raft.current_term,
             first_index=node.raft.last_index,
             machine=self.service.announced,

@@ -13,7 +13,6 @@ from typing import Protocol
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.wire.announcement import FEATURES
 from quorate.wire.peer_hello import Hello
 from quorate.wire.peer_link import PeerConnection
 
@@ -172,15 +171,7 @@ def _connected(
     """Returns both ends of a connection that has completed its handshake."""
     here, there = (
         PeerConnection(
-            Hello(
-                cluster_id="",
-                sender=me,
-                to=None,
-                data_id="",
-                boot=1,
-                client_address="",
-                features=FEATURES,
-            )
+            Hello(cluster_id="", sender=me, to=None, data_id="", boot=1, client_address="")
         )
         for me in (sender, receiver)
     )
