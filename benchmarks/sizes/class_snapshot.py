@@ -228,7 +228,7 @@ def take_snapshot(programs: Programs, node: int) -> tuple[float, float, float]:
 
 
 def digest_of(status: NodeStatus) -> str:
-    return "" if status.comparison is None else status.comparison.digest
+    return status.comparison.digest
 
 
 def compare(programs: Programs) -> None:
