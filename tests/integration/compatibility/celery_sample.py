@@ -24,7 +24,7 @@ def new_app(servers, *, hangs=False):
     app.conf.update(broker_url=urls, result_backend=f"quorate.celery:Backend+{urls}")
     app.conf.update(task_acks_late=True, result_expires=None)
     if not hangs:
-        app.conf.broker_transport_options = {"visibility_timeout": 10}
+        app.conf.broker_transport_options = {"visibility_timeout": 2}
 
     @app.task(name="echo", shared=False, bind=True)
     def echo(task, number):

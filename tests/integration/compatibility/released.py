@@ -26,8 +26,8 @@ RELEASES = {
 """The commit and the highest level of each release. The data of all of them must open."""
 PREVIOUS, PREVIOUS_LEVEL = [*RELEASES.values()][-1]
 """The previous release. Only its nodes, proxies and workers must work with this checkout's."""
-COMMIT, LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9, LEVEL_10, *_ = (each for each, _ in RELEASES.values())
-"""The commits that introduced the released levels, for the recorders."""
+COMMIT, LEVEL_6 = RELEASES["0.1.0"][0], RELEASES["0.2.0"][0]
+"""The commits whose code the first recorders run."""
 
 _ROOT = Path(__file__).parents[3]
 

@@ -54,8 +54,6 @@ def check_celery_finishes_its_work(cluster):
         celery_sample.worker([sys.executable], "work", cluster.servers),
         redis.Redis.from_url(f"redis://{cluster.servers[0]}/1") as store,
     ):
-        with app.connection_for_read() as connection:  # the worker would do this only after 10 s
-            connection.default_channel.qos.restore_visible(interval=1)
         results = {name: app.AsyncResult(name).get(HANG_S) for name in celery_sample.RESULTS}
         assert results == celery_sample.RESULTS
         eventually(lambda: not store.exists("celery", "unacked"), "all tasks are acknowledged")
