@@ -32,6 +32,7 @@ from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
 from quorate.testing.simulator.machines.server_disk import CLUSTER_ID
 from quorate.testing.simulator.settings import HEALTHY
 from quorate.wire.announcement import LEVELS, RELEASE_PREFIX, Levels
+from quorate.wire.clock_message import ClockAnswer
 from quorate.wire.peer_hello import Hello
 
 SECOND = 1_000_000
@@ -487,6 +488,14 @@ class Cluster(SimulatedCluster):
                     server.wake()
             self.settle()
         self.now = end
+
+    def read_clocks(self):
+        """Does what `server.peers.queries` does. Followers learn the Unix time only this way."""
+        for asking in self.up:
+            for asked in self.up:
+                date_ms = asked.node.level.dates.date_as_leader(self.now) or 0
+                answer = ClockAnswer(self.now, asked.clock.unix_ms, date_ms)
+                asking.node.level.dates.answered(asked.id, answer, self.now)
 
     def run_until_led(self):
         """Lets time pass until all running servers know one leader, and it can serve."""

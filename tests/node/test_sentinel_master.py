@@ -3,7 +3,6 @@
 import pytest
 from msgspec.structs import replace
 from tests.node.cluster.test_quarantine import ask
-from tests.node.cluster.test_wall_clocks import read_clocks
 from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.protocol.status import LinkFailure
@@ -62,7 +61,7 @@ def test_former_leader_keeps_its_clients_until_it_is_lost(cluster, has_subscribe
     clients = subscribe(cluster, cluster.up if has_subscriber else cluster.followers)
     assert old.node.replica.transfer_leadership(new.id, old.now)
     for _ in range(3):
-        read_clocks(cluster)
+        cluster.read_clocks()
         cluster.run(SECOND)
     assert {master(cluster, server) for server in cluster.up} == {address(new)}
     assert not any(map(messages, clients.values()))

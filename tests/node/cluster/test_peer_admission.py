@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+from tests.node.memory_cluster import Cluster
 
 from quorate.node.cluster.peer_admission import (
     COPY_CERTAIN_AFTER_US,
@@ -27,6 +28,7 @@ from quorate.node.cluster.peer_decisions import (
 )
 from quorate.raft.configuration import Configuration, Member, Membership, NodeId
 from quorate.raft.ready import Acknowledged
+from quorate.wire.announcement import OLDEST_PEER_RELEASE, RELEASE_PREFIX
 from quorate.wire.peer_hello import Hello
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
@@ -367,3 +369,15 @@ def test_only_the_first_address_has_to_work() -> None:
         server.admission.next_address(TWO)
         failures.append(server.admission.attempt_failed(TWO))
     assert failures == [True, False, True, False]
+
+
+def test_a_bootstrap_waits_for_a_member_that_is_too_old() -> None:
+    """The first releases do not announce their data, which would rule a bootstrap out."""
+    founding = Cluster()[1].node.founding
+    current = (RELEASE_PREFIX + OLDEST_PEER_RELEASE,)
+    mine = hello_of(1, features=current)
+    admission = PeerAdmission[str](mine, committed(MEMBERS, 0), data_ids={}, founding=founding)
+    admission.start()
+    for theirs in (hello_of(2, to=ONE, features=current), hello_of(3, to=ONE)):
+        admission.hello_received(theirs.data_id, mine, theirs, 0, acknowledged=None)
+    assert founding.silent_members(0) == [THREE]

@@ -19,19 +19,10 @@ def cluster():
     return cluster
 
 
-def read_clocks(cluster):
-    """Does what `server.peers.queries` does."""
-    for asking in cluster.up:
-        for asked in cluster.up:
-            date_ms = asked.node.level.dates.date_as_leader(cluster.now) or 0
-            answer = ClockAnswer(cluster.now, asked.clock.unix_ms, date_ms)
-            asking.node.level.dates.answered(asked.id, answer, cluster.now)
-
-
 def set_clocks(cluster, *errors_ms):
     for node, error_ms in enumerate(errors_ms, start=1):
         cluster[node].clock.unix_error_ms = error_ms
-    read_clocks(cluster)
+    cluster.read_clocks()
 
 
 def found(cluster):
@@ -50,7 +41,7 @@ def test_drift_elections_outages_and_idleness_raise_no_alarm(cluster):
         fail_over(cluster)
         assert not found(cluster)
         cluster.run(4 * SECOND)
-        read_clocks(cluster)
+        cluster.read_clocks()
         assert not found(cluster)
     power_failure(cluster, HOUR)
     assert not found(cluster)
@@ -96,7 +87,7 @@ def test_correction_keeps_times_to_live_and_does_nothing_twice(size, by_ms):
     assert "not by 60000 ms" in str(ask(cluster, "QUORATE.DATE", "CORRECT", 60_000))
     assert ask(cluster, "QUORATE.DATE", "CORRECT", by_ms) == b"OK"
     assert ask(cluster, "QUORATE.DATE", "CORRECT", by_ms) == b"The date agrees with the clocks"
-    read_clocks(cluster)
+    cluster.read_clocks()
     assert not found(cluster)
     power_failure(cluster, HOUR)
     assert ask(cluster, "TTL", "k") == pytest.approx(3600, abs=5)
@@ -159,7 +150,7 @@ def test_keys_age_while_all_machines_are_suspended_and_leases_do_not(cluster, is
     resume(cluster, missed_ms=DAY_MS, clocks_ms=[DAY_MS] * 3, nodes=up)
     cluster.run_until_led()
     cluster.settle()
-    read_clocks(cluster)
+    cluster.read_clocks()
     cluster.settle()
     assert ask(cluster, "GET", "short") is None
     assert ask(cluster, "TTL", "long") == pytest.approx(86_400, abs=10)
@@ -174,7 +165,7 @@ def test_keys_age_while_all_machines_are_suspended_and_leases_do_not(cluster, is
 def test_suspension_lets_no_wrong_clock_expire_keys(cluster, missed_ms, clocks_ms):
     ask(cluster, "SET", "k", "v", "EX", 7200)
     resume(cluster, missed_ms=missed_ms, clocks_ms=clocks_ms)
-    read_clocks(cluster)
+    cluster.read_clocks()
     cluster.settle()
     assert ask(cluster, "TTL", "k") == pytest.approx(7200, abs=10)
 
@@ -182,7 +173,7 @@ def test_suspension_lets_no_wrong_clock_expire_keys(cluster, missed_ms, clocks_m
 def test_suspension_explains_no_later_jump_of_the_clocks(cluster):
     resume(cluster, missed_ms=DAY_MS, clocks_ms=[DAY_MS] * 3)
     cluster.settle()
-    read_clocks(cluster)
+    cluster.read_clocks()
     ask(cluster, "SET", "k", "v", "EX", 7200)
     set_clocks(cluster, *[2 * DAY_MS] * 3)
     cluster.settle()
@@ -201,7 +192,7 @@ def test_follower_that_was_suspended_raises_no_alarm(cluster):
         dates.answered(server.id, clock_answer, cluster.now)
         assert not found(cluster)
 
-    read_clocks(cluster)
+    cluster.read_clocks()
     before = cluster.now
     cluster.run(SECOND // 10)
     answer(follower, cluster.now, DAY_MS)

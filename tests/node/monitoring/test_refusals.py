@@ -125,6 +125,7 @@ def test_refusals_are_forgotten_after_a_time_without_any():
 @pytest.mark.long
 def test_a_finding_names_an_endless_script_for_ten_minutes(cluster):
     def overruns():
+        cluster.read_clocks()
         findings = json.loads(call(cluster, follower, "QUORATE.STATUS"))["findings"]
         return [each["subject"] for each in findings if each["name"] == "script-overrun"]
 

@@ -71,6 +71,7 @@ def test_the_status_of_each_node(cluster):
     for _ in range(3):
         client.send("APPEND", "k", "x")
         cluster.run(SECOND)  # followers learn from the next heartbeat what is committed
+    cluster.read_clocks()
     for server in cluster.up:
         assert status(cluster, server) == {
             "tls_mode": "off",
@@ -165,8 +166,7 @@ def test_the_status_of_each_node(cluster):
             "max_memory": 0,
             "can_evict": False,
             "is_replaying": False,
-            # A follower learns the time from clock messages, which this cluster does not send.
-            "date_ms": pytest.approx(server.clock.unix_ms, abs=1) if server is leader else None,
+            "date_ms": pytest.approx(server.clock.unix_ms, abs=1),
             "clocks": [{"id": node, "clock_ms": server.clock.unix_ms} for node in (1, 2, 3)],
             "clock_ms": 0,
             "obstacle": "",
