@@ -232,7 +232,7 @@ groups:
         labels: {severity: notice}
         annotations:
           summary: "{{ $labels.instance }}: all members support a later feature level than the cluster uses."
-          action: "Once you are sure that you will not downgrade, run `quorate member raise-level`."
+          action: "Once you are sure that you will not downgrade, run `quorate member raise-level`, or call `raise_level()` on an embedded leader."
 
       - alert: QuorateLeaderStarved
         expr: quorate_finding{name="leader-starved"} == 1

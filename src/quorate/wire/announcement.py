@@ -103,11 +103,11 @@ def release_numbers(release: str) -> list[int]:
 def is_too_old(release: str, *, own: str) -> bool:
     """Whether a node of `release` cannot be in one cluster with a node of the release `own`.
 
-    A development version precedes its release, and may lack any part of it. Nodes that report the
-    same version always accept each other, because a source tree reports the version that it had
-    when it was installed.
+    A pre-release such as `1.0.0.dev0` or `1.0.0rc1` may lack any part of its release. Nodes that
+    report the same version always accept each other, because a source tree reports the version that
+    it had when it was installed.
     """
-    is_released = ".dev" not in release
+    is_released = re.match(r"[0-9.]+(a|b|rc|dev)", release) is None
     oldest = (release_numbers(OLDEST_PEER_RELEASE), True)
     return release != own and (release_numbers(release), is_released) < oldest
 

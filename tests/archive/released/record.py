@@ -1,9 +1,13 @@
-"""Stores a backup and an archive of this checkout, which `test_released.py` opens for ever after.
+"""Stores a backup and an archive of a checkout, which `test_released.py` opens for ever after.
 
     .venv/bin/python -m tests.archive.released.record NAME
 
-Run it when a format gets a new version, and never replace a stored file. The cluster begins with
-the first release and is upgraded, so that the archive has entries of level 1 and of the latest one.
+The cluster starts with release 0.1.0 and is upgraded, so that the archive has entries of level 1
+and of the latest level. Later clients reject a node of 0.1.0, so run this in a checkout of release
+0.7.0 (commit 5af06912). `format-1.tar.gz` was recorded at commit b21d7e64.
+
+Never replace a stored file. To record a new format, write a module like
+`tests.integration.compatibility.record_level_10`.
 """
 
 import json

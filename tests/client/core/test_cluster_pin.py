@@ -94,11 +94,14 @@ def test_redis_at_the_address_of_a_node_is_skipped():
 
 
 def test_redis_instead_of_a_cluster_is_an_error():
+    """The first releases of Quorate answer the identity query as Redis does."""
     clerk = ScriptedClerk(["a:1"])
     clerk.clusters["a:1"] = UNKNOWN
     clerk.call(get("k"))
     assert "1 = NotExecutedError" in clerk.connected()
-    assert "a:1: it is not a Quorate node, but Redis" in str(clerk.errors[1])
+    assert "a:1: it is Redis, a similar server, or a Quorate node that is too old" in str(
+        clerk.errors[1]
+    )
 
 
 BY_NAME = ClusterIdentity("a")

@@ -68,7 +68,10 @@ def running(release: str, hello: Hello) -> Hello:
     return msgspec.structs.replace(hello, features=(*hello.features, RELEASE_PREFIX + release))
 
 
-@pytest.mark.parametrize("release", ["0.4.0", "0.6.0", "0.6.12", OLDEST_PEER_RELEASE + ".dev0"])
+@pytest.mark.parametrize(
+    "release",
+    ["0.4.0", "0.6.0", "0.6.12", *(OLDEST_PEER_RELEASE + end for end in (".dev0", "a1", "rc1"))],
+)
 def test_a_release_before_the_previous_one_is_rejected_with_the_way_forward(release: str) -> None:
     assert refuse_reason(running("9.0.0", ME), running(release, THEM), **MET) == (
         f"node 2 runs release {release}, which is too old for release 9.0.0: upgrade node by node "
@@ -84,7 +87,13 @@ def test_a_node_that_announces_no_release_is_too_old_whatever_else_differs() -> 
 
 
 @pytest.mark.parametrize(
-    "release", [OLDEST_PEER_RELEASE, OLDEST_PEER_RELEASE + "+vendor.1", "0.100.0.dev0", "10.0.0"]
+    "release",
+    [
+        *(OLDEST_PEER_RELEASE + end for end in ("", "+vendor.1", "+acme.devops", ".post1.dev3")),
+        "0.100.0.dev0",
+        "1.0.0rc1",
+        "10.0.0",
+    ],
 )
 def test_the_previous_release_and_later_ones_are_accepted(release: str) -> None:
     assert refuse_reason(running("9.0.0", ME), running(release, THEM), **MET) is None

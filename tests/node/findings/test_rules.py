@@ -78,6 +78,14 @@ def test_the_level_is_no_finding_during_an_upgrade(offered, found):
     assert lasting(with_followers(status, {"latest_level": offered})) == found
 
 
+@pytest.mark.long
+def test_an_embedded_node_without_an_admin_port_is_told_how_to_raise_the_level():
+    status = replace(leader_status(3), level=6, is_embedded=True, client_address="")
+    (finding,) = findings_of(status)
+    assert "`raise_level()`" in finding.action
+    assert "admin=" not in finding.action
+
+
 @pytest.mark.parametrize(
     ("durations_ms", "size", "is_slow"),
     [

@@ -104,7 +104,7 @@ class OutageWatch:
 
 
 REDIS_PORT = 6379
-IS_REDIS = "it is not a Quorate node, but Redis or a similar server"
+UNSUPPORTED_SERVER = "it is Redis, a similar server, or a Quorate node that is too old"
 _MAX_TEXT = 200  # a failure message may come from any process that listens at the address
 
 
@@ -127,7 +127,11 @@ _CAUSES = (  # the most useful advice first
         "More than half of the nodes must run and reach each other: `quorate explain` says what "
         "is missing",
     ),
-    _Cause(re.escape(IS_REDIS), IS_REDIS, "Give the addresses of Quorate's nodes"),
+    _Cause(
+        re.escape(UNSUPPORTED_SERVER),
+        UNSUPPORTED_SERVER,
+        "Give the addresses of Quorate's nodes, or upgrade those nodes",
+    ),
     _Cause(
         r"protocol error",
         "it is not a Quorate node, or it is the port of a node's web console",

@@ -133,7 +133,7 @@ def is_string_part(part: object) -> bool:
 def encode_section(section: Section) -> bytes:
     """Encodes a section.
 
-    The newest fields are omitted if they are unset, because older nodes reject them, even as None.
+    The newest fields are omitted if they are unset, so that earlier levels keep their encoding.
     """
     fields = msgspec.structs.astuple(section)
     while fields[-1] is None and len(fields) > _LEVEL_7_FIELDS:

@@ -184,7 +184,7 @@ def encode_operation_result(
 def _without_execabort(reply: bytes) -> bytes:
     """Replaces `EXECABORT` in a rolled-back transaction's reply with the code of the cause.
 
-    Older Clerks would retry after `EXECABORT`.
+    Clients rely on that code. The proxy turns it back into `EXECABORT` for Redis clients.
     """
     if not reply.startswith(_ABORTED):
         return reply

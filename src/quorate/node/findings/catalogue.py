@@ -40,6 +40,8 @@ EMBEDDED_ACTIONS = {
     "nodes are healthy and then start this node on an empty directory; with admin= it rejoins "
     "automatically",
     "connections-refused": "find out which application keeps connections to the admin port open",
+    "level-not-raised": "once you are sure that you will not downgrade, call `raise_level()` on "
+    "the leader",
 }
 """Advice for embedded nodes, by finding name. They have different options and store no keys."""
 

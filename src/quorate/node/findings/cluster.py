@@ -441,7 +441,8 @@ def _are_local(addresses: Sequence[str]) -> bool:
     "level-not-raised",
     "notice",
     cause="all members support a later feature level than the cluster uses",
-    action="once you are sure that you will not downgrade, run `quorate member raise-level`",
+    action="once you are sure that you will not downgrade, run `quorate member raise-level`, or "
+    "call `raise_level()` on an embedded leader",
     delay_s=RESTART_S,
     is_evident=True,
 )

@@ -172,8 +172,8 @@ class SlowWrites:
     def take_returned(self) -> list[tuple[ReplySlot, bytes]]:
         """Returns the sessions' writes that must leave a closed gate, each with its reply.
 
-        A batch without an option stays, because a link of an earlier release would leave the node.
-        So would its Clerk, so `ONCE` is returned only for a debt, which may last long.
+        A batch without an option stays, because its sender does not expect it back and may leave
+        the node. The same is true of `ONCE`, which is returned only for a debt that may last long.
         """
         returned: list[tuple[ReplySlot, bytes]] = []
         if not self._gate.is_closed:

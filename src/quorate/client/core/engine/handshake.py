@@ -33,7 +33,7 @@ from quorate.client.core.errors import (
     NotExecutedError,
     access_error_of,
 )
-from quorate.client.core.outages import IS_REDIS, advice_on
+from quorate.client.core.outages import UNSUPPORTED_SERVER, advice_on
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.cluster_identity import parse_identity_reply
@@ -144,8 +144,9 @@ class Handshake:
         if not isinstance(reply, ErrorReply):
             return HandshakeFailed("it names no cluster")
         if _is_unknown_command(reply):
-            advice = advice_on({self._server: IS_REDIS})
-            return self._unsuitable(IS_REDIS, f"{self._server}: {IS_REDIS}. {advice}")
+            reason = UNSUPPORTED_SERVER
+            advice = advice_on({self._server: reason})
+            return self._unsuitable(reason, f"{self._server}: {reason}. {advice}")
         return HandshakeFailed(str(reply))
 
     def _routing_answered(self, query: ClusterQuery, reply: ReceivedReply) -> HandshakeEvent:
