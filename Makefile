@@ -215,7 +215,7 @@ $(INSTALLED): $(RUNNABLE)
 	@touch $@
 
 # Until the build has finished, an empty and old record keeps its parts from being used.
-$(COMPILED): $(OPTIMIZED) setup.py $(shell find src/quorate -name '*.py' -o -name '*.[ch]')
+$(COMPILED): $(OPTIMIZED) setup.py compiled-modules.toml $(shell find src/quorate -name '*.py' -o -name '*.[ch]')
 	@$(PIP_INSTALL) mypy setuptools
 	@: > $@ && touch -t 200001010000 $@
 	find src -name '*.so' -delete

@@ -44,8 +44,8 @@ MYPY_OPTIONS = (
 
 
 def compiled_sources() -> list[Path]:
-    """Returns the modules that pyproject.toml names."""
-    folders = tomllib.loads(Path("pyproject.toml").read_text())["tool"]["quorate"]["compiled"]
+    """Returns the modules that compiled-modules.toml names."""
+    folders = tomllib.loads(Path("compiled-modules.toml").read_text())
     return [PACKAGE / folder / f"{name}.py" for folder, names in folders.items() for name in names]
 
 

@@ -47,7 +47,7 @@ from quorate.compilation import IS_COMPILED
 ROOT = BUILD.parent
 PAGE = ROOT / "docs/reference/performance.md"
 README = ROOT / "README.md"
-PRODUCT = ("src", "pyproject.toml", "setup.py")
+PRODUCT = ("src", "compiled-modules.toml", "pyproject.toml", "setup.py")
 BLOCK = re.compile(rf"^```sh\n(?P<commands>(?:python .*\n)+)```\n\n{TABLE}", re.MULTILINE)
 ORIGIN = re.compile(r"^\*\*The figures are(?:.+\n)+", re.MULTILINE)
 COMMAND_TIMEOUT_S = 1200

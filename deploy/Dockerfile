@@ -10,7 +10,7 @@ RUN if [ "$QUORATE_COMPILE" = 1 ]; then \
         apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev; \
     fi
 WORKDIR /source
-COPY LICENSE README.md pyproject.toml setup.py ./
+COPY LICENSE README.md compiled-modules.toml pyproject.toml setup.py ./
 COPY constraints/main.txt constraints/
 COPY src src
 # Keep the bytecode independent of file timestamps, which some builders round.

@@ -90,7 +90,7 @@ def test_only_an_interpreted_core_is_reported():
     ],
 )
 def test_code_that_would_change_its_meaning_is_not_compiled(tmp_path, source, error):
-    (tmp_path / "pyproject.toml").write_text('[tool.quorate.compiled]\nkv = ["new"]')
+    (tmp_path / "compiled-modules.toml").write_text('kv = ["new"]')
     (tmp_path / "src/quorate/kv").mkdir(parents=True)
     (tmp_path / "src/quorate/kv/new.py").write_text(source)
     ended = python(ROOT / "setup.py", "build_ext", cwd=tmp_path, QUORATE_COMPILE="1")
@@ -128,6 +128,7 @@ def test_the_source_package_gives_a_wheel_without_a_compiler(tmp_path):
     output(build, "build_sdist", tmp_path, cwd=checkout)
     subprocess.run(["tar", "-xf", *tmp_path.glob("*.tar.gz")], cwd=tmp_path, check=True)
     (unpacked,) = tmp_path.glob("quorate-*/")
+    assert (unpacked / "compiled-modules.toml").exists()
     output(build, "build_wheel", tmp_path, cwd=unpacked, CC="false", QUORATE_COMPILE="")
     with zipfile.ZipFile(*tmp_path.glob("*-none-any.whl")) as wheel:
         assert package_files() <= set(wheel.namelist())
