@@ -60,6 +60,18 @@ def test_slow_write_is_rejected_unsent_and_others_pass(node):
     assert not server.node.overview.serving.reason_not_to_serve, "a debt is no outage"
 
 
+def test_timeout_that_counts_from_throttling_ends_before_that_of_a_later_write():
+    cluster = in_debt()
+    client = cluster.client(cluster.leader)
+    client.send("GET", "n")  # the script is throttled only when this has been answered
+    first = client.send(*SLOW_SCRIPT)
+    cluster.run(2 * SECOND_US)
+    later = cluster.client(cluster.leader).send(*SLOW_SCRIPT)
+    cluster.wait_for_replies([first])
+    assert first.ended - first.begun == pytest.approx(3 * SECOND_US, rel=0.05)
+    assert not later.is_answered
+
+
 def test_client_without_a_timeout_waits_for_the_debt():
     cluster = in_debt(slowdown=25)
     client = cluster.client(cluster.leader)

@@ -275,3 +275,15 @@ def test_write_gets_time_for_its_size_on_disk_and_not_in_memory(logged, verdict)
     )
     idle = next(each for each in all_conditions() if each.waits_for_large_data)
     assert verdicts.at_deadline(request, Patience(slot), idle) is verdict
+
+
+@pytest.mark.parametrize(
+    ("stage", "long_stall_at", "limit"),
+    [(Stage.THROTTLED, -TIMEOUT, TIMEOUT), (Stage.HELD, NOW, 4 * TIMEOUT // 3)],
+)
+def test_write_that_a_long_command_has_delayed_keeps_its_timeout_up_to_a_limit(
+    stage, long_stall_at, limit
+):
+    node = next(all_conditions())._replace(is_working=True, long_stall_at=long_stall_at)
+    assert verdicts.keeps_timeout(new_slot(path=[stage], waited=limit - 1), node)
+    assert not verdicts.keeps_timeout(new_slot(path=[stage], waited=limit), node)
