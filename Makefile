@@ -6,13 +6,18 @@ RUN := $(VENV)/bin/python -m
 PIP_INSTALL := $(RUN) pip install --quiet --disable-pip-version-check --constraint constraints/main.txt
 RUNNABLE := $(VENV)/.runnable
 INSTALLED := $(VENV)/.installed
+
+COMPILED := src/quorate/compiled.json
+# The C compiler's -O. With OPTIMIZE=g the build is quicker, and the core a few percent slower.
+OPTIMIZE ?= 2
+OPTIMIZED := $(VENV)/.optimized-$(OPTIMIZE)
+
+# Tools that only a few targets need stay out of .venv. Those targets install them under build/.
 WHEEL_VENV := build/wheel-venv
 DOCS_VENV := build/docs-venv
 DOCS_INSTALLED := $(DOCS_VENV)/.installed
 PEERS_VENV := build/peers-venv
 PEERS_INSTALLED := $(PEERS_VENV)/.installed
-REDIS := build/redis/bin/redis-server
-POSTGRES := build/postgres/bin/postgres
 JOBS_VENV := build/jobs
 JOBS_INSTALLED := $(JOBS_VENV)/.installed
 NEWEST_JOBS_VENV := build/newest-jobs
@@ -20,18 +25,15 @@ LOWEST_VENV := build/lowest-venv
 LOWEST_INSTALLED := $(LOWEST_VENV)/.installed
 FUZZ_VENV := build/fuzz-venv
 FUZZ_INSTALLED := $(FUZZ_VENV)/.installed
-FUZZ_SECONDS := 60
 MUTATE_VENV := build/mutate-venv
 MUTATE_INSTALLED := $(MUTATE_VENV)/.installed
+REDIS := build/redis/bin/redis-server
+POSTGRES := build/postgres/bin/postgres
+
+FUZZ_SECONDS := 60
 MUTANTS := 20
 # A run of pytest is stopped after this long, because a mutant may hang.
 MUTANT_SECONDS := 600
-COMPILED := src/quorate/compiled.json
-# The C compiler's -O. With OPTIMIZE=g the build is quicker, and the core a few percent slower.
-OPTIMIZE ?= 2
-OPTIMIZED := $(VENV)/.optimized-$(OPTIMIZE)
-
-.PHONY: help up demo compile wheel torture lab lab-all test test-compiled test-interpreted test-processes test-concurrent test-serial test-long test-lowest test-newest-libraries test-programs machines lint check format coverage soak soak-processes soak-interpreted soak-examples soak-seeds fuzz mutate bench bench-jobs figures reference manifests docs clean
 
 # These run the source even after `make compile`, because some of them replace parts of it.
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
@@ -61,8 +63,13 @@ LOWEST_FILES := tests/codec tests/wire tests/storage/test_store.py tests/cli/tes
 # Tests start hundreds of processes. Without cached bytecode, each would compile all modules.
 unexport PYTHONDONTWRITEBYTECODE
 
+##@ Try Quorate
+
+.PHONY: help up demo lab lab-all torture
+
+# `##@` starts a group, and `##` describes a target. A target without `##` is a part of another.
 help:  ## list the targets
-	@grep -hE '^[a-z-]+:.*## ' Makefile | sed 's/:.*## /	/' | expand -t 18
+	@awk -F ':.*## ' '/^##@ / { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-23s%s\n", $$1, $$2 }' Makefile
 
 up: $(RUNNABLE)  ## run three local nodes until Ctrl-C
 	$(VENV)/bin/quorate up
@@ -70,18 +77,43 @@ up: $(RUNNABLE)  ## run three local nodes until Ctrl-C
 demo: $(RUNNABLE)  ## kill and restart three real nodes under load (half a minute)
 	$(VENV)/bin/quorate demo
 
-compile: $(COMPILED)  ## compile the core (several minutes); needs a C compiler and Python's headers
+lab: $(RUNNABLE)  ## run the 23 tests of Lab 3 of MIT's course 6.824 with production's settings (up to two minutes)
+	$(VENV)/bin/quorate lab handout --variant defaults
 
-# With pip and the dependencies beside the wheel, a machine needs only Python to install it.
-# .venv may have another Python than the system, if it was made before the headers were installed.
-wheel:  ## build the compiled wheel, with all that it needs, in dist/wheels (several minutes)
-	rm -rf dist/wheels $(WHEEL_VENV)
-	@PYTHON="$(PYTHON)" scripts/bootstrap $(WHEEL_VENV)
-	QUORATE_COMPILE=1 QUORATE_OPTIMIZE=$(OPTIMIZE) $(WHEEL_VENV)/bin/python -m pip wheel --quiet \
-	    --disable-pip-version-check --constraint constraints/main.txt --wheel-dir dist/wheels '.[s3]' pip
+lab-all: $(RUNNABLE)  ## run the tests of Labs 2 and 3 in their variants (three to six minutes)
+	$(VENV)/bin/quorate lab
+
+torture: $(RUNNABLE)  ## inject faults into real servers for two minutes, and check their replies
+	$(VENV)/bin/quorate torture
+
+##@ After every change
+
+.PHONY: check lint test format
+
+check: lint test  ## run lint and the quick tests, which every change must pass
+
+lint: $(INSTALLED)  ## run ruff, mypy and import-linter
+	$(RUN) ruff check
+	$(RUN) ruff format --check
+	$(RUN) mypy
+	$(VENV)/bin/lint-imports
 
 test: $(INSTALLED)  ## run the quick tests, which need only Python (about 90 s on two cores)
 	$(PYTEST) -n logical $(GROUPS) -m "$(QUICK)"
+
+format: $(INSTALLED)  ## format the code and apply ruff's automatic fixes
+	$(RUN) ruff check --fix
+	$(RUN) ruff format
+
+##@ Test more (CONTRIBUTING.md says when; .ci/run is what a change must pass)
+
+.PHONY: install-test-programs test-compiled test-interpreted test-processes \
+    test-processes-concurrent test-processes-serial test-namespaces test-lowest-versions \
+    test-newest-libraries test-remaining
+
+install-test-programs: $(INSTALLED)  ## install Redis, MinIO, Chromium and others, so that no test is skipped (Debian, as root)
+	.ci/install
+	$(MAKE) $(JOBS_INSTALLED)
 
 test-compiled: $(INSTALLED) $(COMPILED)  ## run all tests without real servers on the compiled core
 	$(IN_PROCESS) -m "not $(PROCESSES) and not soak"
@@ -91,25 +123,21 @@ test-interpreted: $(INSTALLED)  ## run the planted bugs, interpreted servers, an
 	$(PYTEST) -n 3 $(GROUPS) -m "$(NOT_QUICK) and not interpreted" $(BOTH_BUILDS)
 
 test-processes:  ## run all tests with real servers, which are compiled after `make compile`
-	$(MAKE) test-concurrent
-	$(MAKE) test-serial
+	$(MAKE) test-processes-concurrent
+	$(MAKE) test-processes-serial
 
-test-concurrent: $(INSTALLED)
+test-processes-concurrent: $(INSTALLED)
 	$(WITH_PROCESSES) -m "$(PROCESSES) and not serial and not soak"
 
-test-serial: $(INSTALLED)
+test-processes-serial: $(INSTALLED)
 	$(PYTEST) -m "serial and not soak"
 
-test-long: $(INSTALLED)  ## run all that `make test` leaves out, except the soak; needs no compiler
-	QUORATE_COMPILE=0 $(IN_PROCESS) -m "$(NOT_QUICK) and (interpreted or not $(PROCESSES))"
-	$(MAKE) test-processes
-
-machines: $(INSTALLED)  ## run only those tests of test-processes that use network namespaces (Linux)
+test-namespaces: $(INSTALLED)  ## run only those tests of test-processes that use network namespaces (Linux)
 	$(WITH_PROCESSES) -m "machines and not serial and not soak"
 	$(PYTEST) -m "machines and serial and not soak"
 
 # In redis-py 5.0.0, `close` leaves the connections of the pool open.
-test-lowest: $(LOWEST_INSTALLED)  ## run some tests with the oldest dependencies that pyproject.toml allows
+test-lowest-versions: $(LOWEST_INSTALLED)  ## run some tests with the oldest dependencies that pyproject.toml allows
 	$(LOWEST_VENV)/bin/python -m pytest --quiet -n 5 $(GROUPS) -m "not machines and not soak" $(LOWEST_FILES)
 	$(LOWEST_VENV)/bin/python -m pytest --quiet -n 2 $(GROUPS) -m "not long and not machines and not soak" \
 	    -k "not (test_close and Redis)" tests/client/test_all_clients.py tests/client/test_quorate_redis.py
@@ -118,35 +146,13 @@ test-newest-libraries: $(INSTALLED)  ## run the newest job libraries and Redis c
 	.ci/install-libraries $(VENV)/bin/python $(NEWEST_JOBS_VENV) newest
 	JOBS_LIBRARIES=$(NEWEST_JOBS_VENV) $(WITH_PROCESSES) -m "not soak" tests/proxy/libraries
 
-test-programs: $(INSTALLED)  ## install Redis, MinIO, Chromium and others, so that no test is skipped (Debian, as root)
-	.ci/install
-	$(MAKE) $(JOBS_INSTALLED)
+test-remaining: $(INSTALLED)  ## run all that `make test` leaves out, except the soak; needs no compiler
+	QUORATE_COMPILE=0 $(IN_PROCESS) -m "$(NOT_QUICK) and (interpreted or not $(PROCESSES))"
+	$(MAKE) test-processes
 
-torture: $(RUNNABLE)  ## inject faults into real servers for two minutes, and check their replies
-	$(VENV)/bin/quorate torture
+##@ Search for bugs, and for gaps in the tests
 
-lab: $(RUNNABLE)  ## run the 23 tests of Lab 3 of MIT's course 6.824 with production's settings (up to two minutes)
-	$(VENV)/bin/quorate lab handout --variant defaults
-
-lab-all: $(RUNNABLE)  ## run the tests of Labs 2 and 3 in their variants (three to six minutes)
-	$(VENV)/bin/quorate lab
-
-lint: $(INSTALLED)  ## run ruff, mypy and import-linter
-	$(RUN) ruff check
-	$(RUN) ruff format --check
-	$(RUN) mypy
-	$(VENV)/bin/lint-imports
-
-check: lint test  ## run lint and the quick tests, which every change must pass
-
-format: $(INSTALLED)  ## format the code and apply ruff's automatic fixes
-	$(RUN) ruff check --fix
-	$(RUN) ruff format
-
-coverage: $(INSTALLED)  ## list the core's untested branches
-	$(RUN) coverage run -m pytest --quiet -m "not soak" tests/raft tests/kv tests/replica tests/storage \
-	    tests/node/requests
-	$(RUN) coverage report --show-missing --skip-covered
+.PHONY: soak soak-processes soak-interpreted soak-examples soak-seeds fuzz mutate coverage
 
 soak: soak-processes soak-interpreted soak-examples soak-seeds  ## test for hours, compiled: repetitions, large sizes, all planted bugs, many more examples
 
@@ -157,7 +163,7 @@ soak-processes: $(INSTALLED) $(COMPILED)
 
 soak-interpreted: $(INSTALLED)
 	QUORATE_COMPILE=0 $(IN_PROCESS) $(NIGHT) -m "interpreted and (soak or hypothesis)"
-	QUORATE_COMPILE=0 $(MAKE) test test-long
+	QUORATE_COMPILE=0 $(MAKE) test test-remaining
 
 soak-examples: $(INSTALLED) $(COMPILED)
 	$(IN_PROCESS) $(NIGHT) -m "hypothesis and not soak and not $(PROCESSES)"
@@ -174,6 +180,15 @@ mutate: $(MUTATE_INSTALLED)  ## list bugs that the tests miss, in a sample of th
 	@$(MUTATE_VENV)/bin/python -m scripts.mutate --since='$(SINCE)' --mutants=$(MUTANTS) \
 	    --seconds=$(MUTANT_SECONDS) $(SEED:%=--seed=%) --only $(ONLY) --paths $(PATHS:%='%')
 
+coverage: $(INSTALLED)  ## list the core's untested branches
+	$(RUN) coverage run -m pytest --quiet -m "not soak" tests/raft tests/kv tests/replica tests/storage \
+	    tests/node/requests
+	$(RUN) coverage report --show-missing --skip-covered
+
+##@ Measure
+
+.PHONY: bench bench-jobs figures
+
 bench: $(COMPILED) $(PEERS_INSTALLED) $(REDIS)  ## benchmark Quorate against its alternatives (15 minutes)
 	$(RUN) benchmarks.comparison
 
@@ -185,6 +200,20 @@ bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS) $(POSTGRES)  ## benchmark six
 
 figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS) $(POSTGRES)  ## measure and update the figures in the manual and the README (about two hours)
 	$(RUN) benchmarks.figures
+
+##@ Build and generate
+
+.PHONY: compile wheel reference manifests docs clean
+
+compile: $(COMPILED)  ## compile the core (several minutes); needs a C compiler and Python's headers
+
+# With pip and the dependencies beside the wheel, a machine needs only Python to install it.
+# .venv may have another Python than the system, if it was made before the headers were installed.
+wheel:  ## build the compiled wheel, with all that it needs, in dist/wheels (several minutes)
+	rm -rf dist/wheels $(WHEEL_VENV)
+	@PYTHON="$(PYTHON)" scripts/bootstrap $(WHEEL_VENV)
+	QUORATE_COMPILE=1 QUORATE_OPTIMIZE=$(OPTIMIZE) $(WHEEL_VENV)/bin/python -m pip wheel --quiet \
+	    --disable-pip-version-check --constraint constraints/main.txt --wheel-dir dist/wheels '.[s3]' pip
 
 reference: $(INSTALLED)  ## generate the reference pages, the alert rules and the clients' table of commands from the definitions
 	$(RUN) scripts.reference
@@ -200,6 +229,8 @@ clean:  ## delete .venv, build output and caches
 	rm -rf .mypy_cache .pytest_cache .ruff_cache src/quorate.egg-info
 	find src \( -name '*.so' -o -name compiled.json \) -delete
 	find src tests benchmarks -name __pycache__ -type d -prune -exec rm -rf {} +
+
+# Files and environments that the targets above need.
 
 # .venv runs the checkout itself. It gets the tools for tests only when a target needs them.
 $(RUNNABLE): pyproject.toml constraints/main.txt scripts/bootstrap
@@ -226,7 +257,6 @@ $(COMPILED): $(OPTIMIZED) setup.py compiled-modules.toml $(shell find src/quorat
 $(OPTIMIZED): $(RUNNABLE)
 	@rm -f $(VENV)/.optimized-* && touch $@
 
-# The tools for the manual stay out of .venv: tests do not need them.
 $(DOCS_INSTALLED): $(INSTALLED) constraints/docs.txt
 	$(RUN) venv --clear $(DOCS_VENV)
 	$(DOCS_VENV)/bin/python -m pip install --quiet --constraint constraints/docs.txt mkdocs-material

@@ -23,7 +23,7 @@ _OMITTED_LABELS = re.compile(
 def plain_manifests() -> dict[Path, str]:
     """Returns the text of each file. Kustomize adds the registry, and makes the ConfigMap."""
     if HELM is None:
-        raise SystemExit("there is no helm: run `make test-programs`")
+        raise SystemExit("there is no helm: run `make install-test-programs`")
     options = ["--namespace=quorate", "--kube-version=1.34.0", "--set=image.repository=quorate"]
     output = subprocess.check_output([HELM, "template", "quorate", CHART, *options], text=True)  # noqa: S603 - fixed arguments
     # Kustomize sets the namespace. A patch without one would not match a resource that has one.

@@ -54,4 +54,4 @@ jobs:
         run: make test-processes
       - name: Test the lowest versions of the dependencies
         if: matrix.python == '3.11'
-        run: make test-lowest
+        run: make test-lowest-versions

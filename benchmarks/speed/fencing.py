@@ -2,7 +2,7 @@
 
     python -m benchmarks.fencing [--seconds 300] [--seed 1] [--directory DIRECTORY] [ROW ...]
 
-It needs `redis-server`, and network namespaces, as `make machines` does. In each row, four
+It needs `redis-server`, and network namespaces, as `make test-namespaces` does. In each row, four
 processes contend for a lock with a lease of 2 s, and write to a resource that refuses a token below
 the greatest that it has seen. Holders are paused for 4 s (SIGSTOP) or killed. The leader, or the
 server in use, is killed or cut off from the other two for 4 s. The rows run at the same time:

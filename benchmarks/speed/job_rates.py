@@ -177,7 +177,9 @@ def check_installed(library: Library, backends: Sequence[Backend]) -> None:
     find_compiler()
     find_ping()
     redis_program("redis-server")
-    find_program(library.worker[:1], f"{library.worker[0]}: run `make test-programs bench-jobs`")
+    find_program(
+        library.worker[:1], f"{library.worker[0]}: run `make install-test-programs bench-jobs`"
+    )
     if any(isinstance(each, Postgres) for each in backends):
         postgres_program("postgres")
         if not (INSTALLED / "node_modules/pg").exists():

@@ -4,7 +4,7 @@
         [--late-s 8] [--nodes VERSION] [--directory build/run/jobs] [ROW ...]
 
 `make bench-jobs` installs the libraries and runs all rows. It needs Node.js, Sidekiq 6 with
-Debian's `ruby-gitlab-sidekiq-fetcher`, and network namespaces, as `make machines` does. Rows named
+Debian's `ruby-gitlab-sidekiq-fetcher`, and permission to create network namespaces. Rows named
 like `celery-redis` and `celery-quorate` connect through Sentinel, `celery-proxy` through `quorate
 proxy`, and `celery-quorate-once` through `quorate.Redis`. Each run starts new servers, and a cell
 lists the result of each run. The logs of all processes stay in the directory.

@@ -10,7 +10,7 @@ Clerks, redis-py and BullMQ hold `--locks` locks each, as `harness/overload/lock
 redis-py and BullMQ share the proxy and the user with the flood. Half of the redis-py locks use
 RESP2 like the flood, so they also share the proxy's connection to the leader. At the end, the
 leader is killed. The flood continues, and the followers stay slow. The failover ends with the
-first acknowledged write. BullMQ needs `make test-programs`.
+first acknowledged write. BullMQ needs `make install-test-programs`.
 """
 
 import argparse

@@ -19,7 +19,7 @@ ACTIONLINT = shutil.which("actionlint", path=ROOT / "build/actionlint/bin") or s
 )
 
 
-@pytest.mark.skipif(not ACTIONLINT, reason="needs actionlint: run `make test-programs`")
+@pytest.mark.skipif(not ACTIONLINT, reason="needs actionlint: run `make install-test-programs`")
 def test_actionlint_finds_nothing():
     command = [ACTIONLINT, *WORKFLOWS.iterdir()]
     ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)

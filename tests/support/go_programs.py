@@ -9,7 +9,7 @@ _GO = ROOT / "build/go/bin/go"
 _PACKAGES = INSTALLED / "go-redis/usr/share/gocode"
 
 HAS_GO_REDIS = _GO.exists() and _PACKAGES.exists()
-GO_REDIS_MISSING = "Go or go-redis is missing: make test-programs"
+GO_REDIS_MISSING = "Go or go-redis is missing: make install-test-programs"
 
 
 def build_go_program(source, directory):

@@ -78,7 +78,7 @@ async def bullmq_locks(proxy: str, count: int) -> AsyncIterator[CountLost]:
         stdout=asyncio.subprocess.PIPE,
     )
     try:
-        assert await worker.stdout.readline(), "BullMQ is missing: run `make test-programs`"
+        assert await worker.stdout.readline(), "BullMQ is missing: run `make install-test-programs`"
         yield count_lost
     finally:
         worker.kill()

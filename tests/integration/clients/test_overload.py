@@ -14,7 +14,7 @@ pytestmark = [
     pytest.mark.processes,
     pytest.mark.serial,
     pytest.mark.soak,
-    pytest.mark.skipif(not REDIS_PY_7.exists(), reason="make test-programs"),
+    pytest.mark.skipif(not REDIS_PY_7.exists(), reason="make install-test-programs"),
 ]
 
 APPLICATION = """

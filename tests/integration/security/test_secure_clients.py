@@ -313,7 +313,9 @@ const app = new Redis(`rediss://app:secret@${process.env.SERVER}`, {tls});
 """
 
 
-@pytest.mark.skipif(not (NODE_MODULES / "ioredis").exists(), reason="needs `make test-programs`")
+@pytest.mark.skipif(
+    not (NODE_MODULES / "ioredis").exists(), reason="needs `make install-test-programs`"
+)
 def test_ioredis(cluster, ca):
     password = cluster.access.password.decode()
     variables = {"CA": str(ca), "SERVER": cluster.servers[0], "PASSWORD": password}

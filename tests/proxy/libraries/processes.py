@@ -22,7 +22,7 @@ from tests.support.running import QUORATE
 from quorate.runtime.net.local_ports import free_ports
 
 PROXY_PROGRAM = shlex.split(os.environ.get("PROXY_FOR_TESTS", "")) or QUORATE
-MISSING = "the library is missing: make test-programs"
+MISSING = "the library is missing: make install-test-programs"
 OUTAGE_S = 6.0
 """This exceeds the timeouts of the libraries and the proxy."""
 _LOG_TAIL_CHARACTERS = 6000

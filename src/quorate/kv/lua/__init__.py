@@ -16,9 +16,8 @@ must not change. Since level 8 a script counts its own instructions (`counting`)
 are priced by formula. A local variable named `holding` only declares a value as counted memory
 (`limits/stacks.lua`).
 
-The `.lua` files contain the current code, and `sources` derives the code of levels 6 and 7 from
-them by line number. Before you add or remove a line, even a comment, read in
-docs/internals/levels.md what may change without a new level.
+Levels 6 and 7 load a file from `frozen/` if it is there, and otherwise share the current file.
+Before you edit a shared file, even a comment, copy it there (docs/internals/levels.md#scripts).
 
 The `.lua` files are in `core/` (values, tables, guards), `libraries/`, `interface/` (the `redis`
 table, and running a script) and `limits/` (what each level counts). A file whose name ends in `6`
