@@ -29,12 +29,11 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-from tests.support.networks import why_impossible
-
 import quorate
 from benchmarks.harness.delay import find_ping
 from benchmarks.harness.jobs.programs import INSTALLED, SIDEKIQ_MISSING, has_sidekiq
 from benchmarks.harness.jobs.rates.systems import postgres_program
+from benchmarks.harness.networks.hosts import why_impossible
 from benchmarks.harness.systems.load import BUILD, find_compiler
 from benchmarks.harness.systems.proxies import find_twemproxy
 from benchmarks.harness.systems.system import NotInstalledError, find_program

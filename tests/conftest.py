@@ -13,10 +13,10 @@ from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 
 import pytest
+from benchmarks.harness.networks.hosts import Network, why_impossible
 from hypothesis import HealthCheck, settings
 from tests.support import forking
 from tests.support.event_loops import pytest_asyncio_loop_factories
-from tests.support.networks import Network, why_impossible
 from tests.support.processor_time import (
     limit_real_time,
     pytest_addoption,
@@ -113,7 +113,7 @@ def new_network(tmp_path: Path) -> Iterator[Callable[[int], Network]]:
 
         def new(hosts: int) -> Network:
             directory = tmp_path / f"network-{next(numbers)}"
-            network = stack.enter_context(Network(hosts, directory))
+            network = stack.enter_context(Network(hosts, directory, forking.Popen))
             for host in network.hosts:
                 host.node_program = STEADY_QUORATE
             return network

@@ -13,9 +13,9 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
+from benchmarks.harness.networks.hosts import Network
 from benchmarks.harness.systems.load import compile_c
 from benchmarks.harness.systems.system import find_program, process_cpu_s
-from tests.support.networks import Network
 
 _PING_INTERVAL_S = 0.02
 

@@ -20,8 +20,8 @@ from benchmarks.harness.jobs import programs
 from benchmarks.harness.jobs.ledger import Ledger, now_s
 from benchmarks.harness.jobs.programs import Program, Supervisor, exit_if_impossible
 from benchmarks.harness.jobs.servers import QuorateServers, wait_for
+from benchmarks.harness.networks.hosts import Network
 from benchmarks.harness.turns import OUTPUT
-from tests.support.networks import Network
 
 PROGRAMS = {
     "celery": programs.celery("redis://"),

@@ -36,9 +36,9 @@ from benchmarks.harness.fencing.resource import Verdict, judge, running_resource
 from benchmarks.harness.fencing.trial import Trial
 from benchmarks.harness.jobs.ledger import now_s
 from benchmarks.harness.jobs.servers import QuorateServers, RedisServers, Servers
+from benchmarks.harness.networks.hosts import Network, why_impossible
 from benchmarks.harness.systems.other_systems import redis_program
 from benchmarks.harness.systems.system import NotInstalledError
-from tests.support.networks import Network, why_impossible
 
 ROWS: dict[str, type[Servers]] = {
     "quorate": QuorateServers,

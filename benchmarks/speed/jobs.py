@@ -54,10 +54,10 @@ from benchmarks.harness.jobs.programs import (
 )
 from benchmarks.harness.jobs.schedules import FAILOVERS, OUTAGES, Kills, Schedule
 from benchmarks.harness.jobs.servers import QuorateServers, RedisServers, Servers
+from benchmarks.harness.networks.hosts import Network
 from benchmarks.harness.tables import format_table
 from benchmarks.harness.turns import report
 from benchmarks.harness.versions import program_of
-from tests.support.networks import Network
 
 from quorate.cli.up.cluster import QUORATE
 

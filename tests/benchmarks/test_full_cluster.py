@@ -4,8 +4,8 @@ import dataclasses
 
 import pytest
 from benchmarks.harness.jobs.programs import INSTALLED
+from benchmarks.harness.networks.hosts import why_impossible
 from benchmarks.sizes.full_cluster import PROGRAMS, work_off
-from tests.support.networks import why_impossible
 
 MAX_MEMORY = 200_000
 

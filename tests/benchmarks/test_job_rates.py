@@ -6,10 +6,10 @@ from benchmarks.harness.delay import Relay, find_ping
 from benchmarks.harness.jobs.programs import INSTALLED
 from benchmarks.harness.jobs.rates.deployment import LONG_JOB_S, ROUND_TRIP_MS, Result, deployed
 from benchmarks.harness.jobs.rates.systems import Postgres, Quorate
+from benchmarks.harness.networks.hosts import why_impossible
 from benchmarks.harness.systems.system import NotInstalledError
 from benchmarks.harness.tables import read_cells
 from benchmarks.speed.job_rates import LIBRARIES, check_installed, choose_backends, format_tables
-from tests.support.networks import why_impossible
 
 
 def result_of(system, sample, load="batch"):

@@ -16,9 +16,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import yaml
+from benchmarks.harness.networks.hosts import Host
 from tests.support.eventually import HANG_S
 from tests.support.name_server import NameServer
-from tests.support.networks import Host
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 DOCS = DEPLOY.parent / "docs"

@@ -5,10 +5,10 @@ import sys
 import time
 
 import pytest
+from benchmarks.harness.networks.hosts import CLIENT_PORT, PEER_PORT
 from tests.integration.findings.observer import lines_of
 from tests.support.eventually import eventually
 from tests.support.name_server import NameServer
-from tests.support.networks import CLIENT_PORT, PEER_PORT
 from tests.support.soak import first_in_ci
 
 pytestmark = pytest.mark.machines

@@ -1,6 +1,7 @@
 """The folders of the package: imports go downward, and the manual describes each."""
 
 import ast
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -45,6 +46,13 @@ def test_parts_of_the_proxy_assign_only_to_their_own_state():
             if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
         }
         assert owners - allowed == wrapped.get(path.stem, set()), path.name
+
+
+def test_benchmarks_and_scripts_import_no_tests():
+    """Tests use the benchmarks' harness, so the opposite direction would be a cycle."""
+    imports_tests = re.compile(r"^ *(from|import) tests\b", re.MULTILINE)
+    paths = [*ROOT.glob("benchmarks/**/*.py"), *ROOT.glob("scripts/**/*.py")]
+    assert [path for path in paths if imports_tests.search(path.read_text())] == []
 
 
 def test_folders_are_documented():

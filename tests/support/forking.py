@@ -23,13 +23,13 @@ import threading
 from collections import defaultdict
 from pathlib import Path
 
+from benchmarks.harness.networks import hosts
 from tests.support.running import QUORATE
 from tests.support.steady import STEADY_QUORATE
 
 from quorate.compilation import COMPILE_VARIABLE
 
 _SET_CHILD_SUBREAPER = 36
-_ENTER = ("nsenter", "--preserve-credentials", "--user", "--net", "--mount", "--uts")
 
 
 def _for_imports(environment):
@@ -50,7 +50,7 @@ _is_allowed = [False]
 
 @contextlib.contextmanager
 def allowed(*, is_allowed):
-    """Allows or forbids forking within the context. Outside it, as in benchmarks, nothing forks."""
+    """Allows or forbids forking within the context. Outside it, nothing forks."""
     _is_allowed.append(is_allowed)
     try:
         yield
@@ -58,12 +58,8 @@ def allowed(*, is_allowed):
         _is_allowed.pop()
 
 
-class Popen(subprocess.Popen):
-    """A child process, which is forked from a warm parent if possible.
-
-    Args:
-        namespaces_of: the id of a process whose user, network, mount and UTS namespaces to enter.
-    """
+class Popen(hosts.Popen):
+    """A child process, which is forked from a warm parent if possible."""
 
     is_forked = False
 
@@ -85,9 +81,8 @@ class Popen(subprocess.Popen):
             and _for_imports(self._request["environment"]) == _USUAL_ENVIRONMENT
         ):
             self._subcommand = _usual_subcommand(self._request["command"])
-        if namespaces_of is not None:
-            command = [*_ENTER, f"--target={namespaces_of}", "--", *command]
-        super().__init__(command, env=env, cwd=cwd, process_group=process_group, **options)
+        options |= {"env": env, "cwd": cwd, "process_group": process_group}
+        super().__init__(command, namespaces_of=namespaces_of, **options)
 
     def _execute_child(self, *arguments):
         """Replaces the one method of the base class that creates the process."""

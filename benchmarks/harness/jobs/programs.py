@@ -16,7 +16,7 @@ from typing import NamedTuple, Self
 
 from benchmarks.harness.jobs.ledger import PATH_VARIABLE, Ledger, now_s
 from benchmarks.harness.jobs.servers import PROXY, QuorateServers, Servers, wait_for
-from tests.support.networks import why_impossible
+from benchmarks.harness.networks.hosts import why_impossible
 
 ROOT = Path(__file__).parents[3]
 INSTALLED = ROOT / os.environ.get("JOBS_LIBRARIES", "build/jobs")

@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TypeVar
 
+from benchmarks.harness.networks.hosts import CLIENT_PORT, Host, Network
 from benchmarks.harness.systems.other_systems import redis_program
 from benchmarks.harness.systems.system import START_TIMEOUT_S, process_cpu_s
-from tests.support.networks import CLIENT_PORT, Host, Network
 
 from quorate.cli.up.cluster import QUORATE
 

@@ -7,10 +7,10 @@ import sys
 from pathlib import Path
 
 import pytest
+from benchmarks.harness.networks.hosts import CLIENT_PORT, PEER_PORT
 from tests.integration.findings.observer import Observer
 from tests.support.eventually import eventually
 from tests.support.name_server import NameServer
-from tests.support.networks import CLIENT_PORT, PEER_PORT
 from tests.support.steady import real_timeouts
 
 from quorate.runtime.clock import wall_clock_ms

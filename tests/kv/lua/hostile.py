@@ -1,4 +1,7 @@
-"""Scripts that try to take much time or memory for few instructions."""
+"""Scripts that try to take much time or memory for few instructions.
+
+`python -m tests.kv.lua.measure_limits` prints what each script takes.
+"""
 
 from tests.kv.lua.host import MAX_STEPS, EchoHost, run
 

@@ -9,7 +9,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from benchmarks.harness.jobs.servers import PROXY, QuorateServers, Servers, SingleRedis
-from tests.support.networks import Host, Network
+from benchmarks.harness.networks.hosts import Host, Network
 
 from quorate.cli.up.cluster import QUORATE
 

@@ -17,7 +17,7 @@ from benchmarks.harness.jobs.defaults.workload import Gate, Workload
 from benchmarks.harness.jobs.ledger import Ledger, now_s
 from benchmarks.harness.jobs.programs import Supervisor, finish
 from benchmarks.harness.jobs.servers import wait_for
-from tests.support.networks import Host, Network
+from benchmarks.harness.networks.hosts import Host, Network
 
 _BACKLOG_JOBS = 120
 _BURST_JOBS = 40

@@ -16,10 +16,10 @@ from benchmarks.harness.jobs.ledger import NO_JOB, PATH_VARIABLE, Ledger, now_s
 from benchmarks.harness.jobs.programs import ROOT, SEARCH_PATHS
 from benchmarks.harness.jobs.rates.systems import Backend, Redis, start_logged
 from benchmarks.harness.jobs.servers import wait_for
+from benchmarks.harness.networks.hosts import Network
 from benchmarks.harness.systems.system import START_TIMEOUT_S
 from benchmarks.harness.turns import report
 from benchmarks.harness.versions import program_of
-from tests.support.networks import Network
 
 ROUND_TRIP_MS = 1.0
 MAX_ROUND_TRIP_MS = 1.5

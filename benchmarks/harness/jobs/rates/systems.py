@@ -10,10 +10,10 @@ from pathlib import Path
 
 from benchmarks.harness.jobs.programs import ROOT
 from benchmarks.harness.jobs.servers import PROXY, RedisServers, wait_for
+from benchmarks.harness.networks.hosts import CLIENT_PORT, Host, Network
 from benchmarks.harness.systems.other_systems import redis_program
 from benchmarks.harness.systems.system import find_program, process_cpu_s
 from benchmarks.harness.versions import program_of
-from tests.support.networks import CLIENT_PORT, Host, Network
 
 _USER, _PASSWORD = "jobs", "benchmark"
 _PERMISSIONS = "~* &* +@all -@dangerous +info +role +sentinel"

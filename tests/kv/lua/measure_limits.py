@@ -1,6 +1,6 @@
 """Prints what each hostile script takes until it meets a limit, and the cost of a rate limiter.
 
-    python -m benchmarks.script_limits [--max-work-ms 2000] [NAME...]
+    python -m tests.kv.lua.measure_limits [--max-work-ms 2000] [NAME...]
 
 The times are CPU time. Scripts have the least memory, 24 MiB.
 """

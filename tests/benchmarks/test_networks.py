@@ -97,7 +97,7 @@ def test_nothing_outlives_the_test(tmp_path):
     program = f"""
 import sys; sys.path.insert(0, {str(Path(__file__).parents[2])!r})
 from pathlib import Path
-from tests.support.networks import Network
+from benchmarks.harness.networks.hosts import Network
 (host,) = Network(1, Path({str(tmp_path / "network")!r})).hosts
 print(host.run("sh", "-c", "sleep 1000 >&- 2>&- & readlink /proc/self/ns/user").stdout, flush=True)
 input()

@@ -1,4 +1,4 @@
-"""A program that kills all processes of a test's network when the test ends; see `networks`."""
+"""A program that kills all processes of a network when its owner exits; see `hosts`."""
 
 import contextlib
 import os
