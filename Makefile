@@ -190,13 +190,13 @@ coverage: $(INSTALLED)  ## list the core's untested branches
 .PHONY: bench bench-jobs figures
 
 bench: $(COMPILED) $(PEERS_INSTALLED) $(REDIS)  ## benchmark Quorate against its alternatives (15 minutes)
-	$(RUN) benchmarks.comparison
+	$(RUN) benchmarks.speed.comparison
 
 bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS) $(POSTGRES)  ## benchmark six job libraries on Quorate and Redis, with and without faults
-	$(RUN) benchmarks.job_rates
-	$(RUN) benchmarks.jobs
-	$(RUN) benchmarks.jobs --kill-workers
-	$(RUN) benchmarks.worker_faults
+	$(RUN) benchmarks.speed.job_rates
+	$(RUN) benchmarks.speed.jobs
+	$(RUN) benchmarks.speed.jobs --kill-workers
+	$(RUN) benchmarks.speed.worker_faults
 
 figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS) $(POSTGRES)  ## measure and update the figures in the manual and the README (about two hours)
 	$(RUN) benchmarks.figures

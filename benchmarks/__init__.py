@@ -9,5 +9,5 @@ SUBJECTS = {
 }
 """The folders with programs. `harness/` has what they share."""
 
-# So `python -m benchmarks.NAME` finds a program in any of them.
+# The manual of 0.7.0 shows commands without the folder, such as `python -m benchmarks.jobs`.
 __path__ += [str(Path(__file__).with_name(folder)) for folder in SUBJECTS]

@@ -1,4 +1,4 @@
-"""The results of `benchmarks.comparison` as Markdown."""
+"""The results of `benchmarks.speed.comparison` as Markdown."""
 
 from collections.abc import Callable, Iterable, Sequence
 from statistics import median

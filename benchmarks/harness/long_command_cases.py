@@ -1,4 +1,4 @@
-"""The data and the commands of `benchmarks.long_commands`.
+"""The data and the commands of `benchmarks.sizes.long_commands`.
 
 Data and commands are functions of a size, `n`. The cases of a group run in their order on one copy
 of its data, so those that remove much of it come last. The key `out` is removed after each case.

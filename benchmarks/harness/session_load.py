@@ -1,4 +1,4 @@
-"""The data and the writes of `benchmarks.large_data`: 100-byte values, half of them with a TTL."""
+"""The data and the writes of `benchmarks.sizes.large_data`: 100-byte values, half with a TTL."""
 
 import contextlib
 import random

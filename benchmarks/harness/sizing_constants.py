@@ -102,7 +102,7 @@ async def measure_keys() -> None:
 
 
 async def measure_members() -> None:
-    """`benchmarks.collection_memory` measures their memory."""
+    """`benchmarks.sizes.collection_memory` measures their memory."""
     for kind in KINDS:
         async with new_cluster(1, "64MiB") as (cluster, node):
             await send_all(node.client_address, map(partial(_collection, kind), range(100)))

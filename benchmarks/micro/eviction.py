@@ -1,6 +1,6 @@
 """Compares the hit rates of the eviction policies with exact LRU and with random eviction.
 
-    python -m benchmarks.eviction [--keys 10000] [--requests 60000] [--reads-per-s 1000]
+    python -m benchmarks.micro.eviction [--keys 10000] [--requests 60000] [--reads-per-s 1000]
 
 A client reads keys of a Zipf distribution from the real state machine, and writes each key that it
 misses. Its reads reach the log as a node reports them: each key once, up to a second late. In a

@@ -1,6 +1,6 @@
 """Measures scripts that repeat one command until they reach their limit, and their rollback.
 
-    python -m benchmarks.scripted_commands [--members 200000] [--max-work-ms 200]
+    python -m benchmarks.micro.scripted_commands [--members 200000] [--max-work-ms 200]
 
 None should take much longer than the ceiling. In a command, `#` is the number of the round, and
 `...` stands for 500 numbers that no other round has.

@@ -1,8 +1,9 @@
 """Works off a million jobs with RQ and BullMQ, beside other clients, on three nodes and on Redis.
 
-    python -m benchmarks.backlogs [--scale 1] [WORD...]
-    python -m benchmarks.backlogs --against COMMIT|DIRECTORY [--rounds 3] [--scale 1] [WORD...]
-    python -m benchmarks.backlogs --endless-s 300
+    python -m benchmarks.sizes.backlogs [--scale 1] [WORD...]
+    python -m benchmarks.sizes.backlogs --against COMMIT|DIRECTORY [--rounds 3] [--scale 1]
+        [WORD...]
+    python -m benchmarks.sizes.backlogs --endless-s 300
 
 It runs the cases that have one of the words in their name, or all, and prints a table in Markdown.
 Servers and libraries (`make build/jobs/.installed`) have their default settings. A backlog consists

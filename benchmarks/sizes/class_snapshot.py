@@ -1,6 +1,6 @@
 """Measures snapshots, a transfer and a comparison of a `Replicated` class with a large state.
 
-    python -m benchmarks.class_snapshot [--megabytes 200] [--rare-collections]
+    python -m benchmarks.sizes.class_snapshot [--megabytes 200] [--rare-collections]
 
 Three processes each run an `AsyncEmbeddedNode`. Half of the state is one dict of dataclasses, the
 rest nested containers, a set and three huge values. Node 3 is down while the state grows, and then

@@ -1,6 +1,6 @@
 """Measures the memory of sessions and collections beside Redis, and how much data fits a node.
 
-    python -m benchmarks.collection_memory [--members 300000] [--shape WORD ...] [--edges]
+    python -m benchmarks.sizes.collection_memory [--members 300000] [--shape WORD ...] [--edges]
 
 Each row spreads `--members` members over keys of one shape (see `typical_key`). It shows the bytes
 per key: the resident memory of a state machine, the size that counts towards `maxmemory`, and

@@ -1,6 +1,6 @@
 """Checks that three nodes and a proxy lose nothing and stop growing, in an hour of faults.
 
-    python -m benchmarks.endurance [--keys 5000000] [--rounds 60] [--round-s 60]
+    python -m benchmarks.sizes.endurance [--keys 5000000] [--rounds 60] [--round-s 60]
         [--rate COMMANDS_A_SECOND] [--rest]
 
 The nodes first store `--keys` sessions, and collections of 50 to 600 members. Then a mixed load and

@@ -1,12 +1,12 @@
 """Fills a cluster with jobs, and lets the workers of Celery, RQ and BullMQ empty it.
 
-    python -m benchmarks.full_cluster [--maxmemory-mib 8] [--lowered]
+    python -m benchmarks.sizes.full_cluster [--maxmemory-mib 8] [--lowered]
         [--directory build/full-cluster] [PROGRAM ...]
 
-The servers and programs are those of `benchmarks.jobs`. A producer sends jobs until it is refused,
-and keeps trying. Only then do the workers start; with `--lowered`, after `maxmemory` was halved.
-The producer ends when as many jobs have run as had filled the cluster. The run fails if a worker
-exits or an accepted job does not run. The logs stay in the directory.
+The servers and programs are those of `benchmarks.speed.jobs`. A producer sends jobs until it is
+refused, and keeps trying. Only then do the workers start; with `--lowered`, after `maxmemory` was
+halved. The producer ends when as many jobs have run as had filled the cluster. The run fails if a
+worker exits or an accepted job does not run. The logs stay in the directory.
 """
 
 import argparse

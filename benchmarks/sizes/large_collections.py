@@ -1,6 +1,6 @@
 """Measures snapshots, a restart and a new node with a very large collection of each type.
 
-    python -m benchmarks.large_collections [--members 1000000]
+    python -m benchmarks.sizes.large_collections [--members 1000000]
 
 1,000 writes a second add members to the four collections, while one node after the other takes a
 snapshot. Then all nodes are killed and started, and at last one is replaced by an empty one.

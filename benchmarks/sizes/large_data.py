@@ -1,7 +1,7 @@
 """Measures disk writes, recovery and the longest pauses of three nodes with millions of keys.
 
-    python -m benchmarks.large_data [--keys 1000000] [--part PART ...] [--hurry WRITES_PER_ENTRY]
-        [--checkout COMMIT|DIRECTORY] [--memory 16GiB]
+    python -m benchmarks.sizes.large_data [--keys 1000000] [--part PART ...]
+        [--hurry WRITES_PER_ENTRY] [--checkout COMMIT|DIRECTORY] [--memory 16GiB]
 
 The nodes have the default settings for their `--memory`, and get 1,500 writes a second throughout.
 Node 2 leads. Node 1 is the measured follower, because it keeps the longest log. Each part prints a

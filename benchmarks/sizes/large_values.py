@@ -1,6 +1,6 @@
 """Many clients write large values at the same time, while another one writes small ones.
 
-    python -m benchmarks.large_values [--mib 64] [--clients 50] [--keys 4]
+    python -m benchmarks.sizes.large_values [--mib 64] [--clients 50] [--keys 4]
 
 Shows the rate, the memory of each node, how long its event loop was blocked, how long the small
 writes took, and whether there was an election. On a machine that is busy with other things, try a

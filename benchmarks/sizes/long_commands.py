@@ -1,6 +1,6 @@
 """Measures large commands, transactions and scripts, on three nodes and on one Redis server.
 
-    python -m benchmarks.long_commands [--scale 1] [--memory-mib 2048] [WORD...]
+    python -m benchmarks.sizes.long_commands [--scale 1] [--memory-mib 2048] [WORD...]
 
 It runs the cases of `long_command_cases` that have one of the words in their name, or all, at a
 usual size and at ten times that, and prints a table in Markdown. Each group of cases gets a new

@@ -1,6 +1,7 @@
 """Fills a node and deletes most of it, in generated lives, and checks that its process follows.
 
-    python -m benchmarks.memory_lives [--first-seed 1] [--lives 3] [--batches 12] [--memory-mib 256]
+    python -m benchmarks.sizes.memory_lives [--first-seed 1] [--lives 3] [--batches 12]
+        [--memory-mib 256]
 
 Each batch draws a type, a size, a number of members for each key, a share of survivors and a way of
 removal. It fills the node to 90% of its default `maxmemory`, and the next one follows at once. A

@@ -1,6 +1,6 @@
 """Moves a Redis that is under writes into a cluster of three, and measures time and memory.
 
-    python -m benchmarks.moving_in [--keys 1000000] [--writes-per-s 1000] [--redis PROGRAM]
+    python -m benchmarks.sizes.moving_in [--keys 1000000] [--writes-per-s 1000] [--redis PROGRAM]
 
 The keys are of all types; a few collections are large, and a fifth of the keys have deadlines. A
 writer goes on until `quorate import` pauses it at the switch. Then all keys of both sides are

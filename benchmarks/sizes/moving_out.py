@@ -1,6 +1,6 @@
 """Exports many keys and huge collections as RDB, and measures time and memory.
 
-    python -m benchmarks.moving_out [--size 1000000] [--redis PROGRAM]
+    python -m benchmarks.sizes.moving_out [--size 1000000] [--redis PROGRAM]
 
 Each kind of data is exported on its own from a one-node cluster. Redis then loads the file, and
 must count the same number of keys or members.

@@ -1,6 +1,6 @@
 """Measures the constants of `docs/operate/deploy/sizing.md` on real nodes, and checks its formulas.
 
-    python -m benchmarks.sizing [--only constants|check|table]
+    python -m benchmarks.sizes.sizing [--only constants|check|table]
 
 The check has other sizes, connections and options than the measurements of the constants. Its exit
 status is 1 if a node needs a tenth more than a formula says. It needs Linux, and `ss` of iproute2.

@@ -1,6 +1,6 @@
 """Measures how snapshots of a large state affect the clients of a cluster.
 
-    python -m benchmarks.snapshot [--keys 1000000] [--seconds 100] [--period 20]
+    python -m benchmarks.sizes.snapshot [--keys 1000000] [--seconds 100] [--period 20]
 
 Three nodes run under the writes of 50 connections. `--max-raft-state` is chosen so that each node
 takes a snapshot about every `--period` seconds. Measured are:

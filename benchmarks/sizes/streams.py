@@ -1,6 +1,6 @@
 """Measures memory, snapshots, a restart and the longest pauses with a very large stream.
 
-    python -m benchmarks.streams [--entries 5000000] [--pending 1000000]
+    python -m benchmarks.sizes.streams [--entries 5000000] [--pending 1000000]
 
 An entry has two fields, 41 bytes with their values. The pending entries are spread over ten
 consumers of one group. At the end, the largest commands take the stream apart.

@@ -1,6 +1,6 @@
 """Measures a follower with very many subscribers: its memory, subscribing, and delivery.
 
-    python -m benchmarks.subscribers [--subscribers 10000] [--messages 5] [--burst 100000]
+    python -m benchmarks.sizes.subscribers [--subscribers 10000] [--messages 5] [--burst 100000]
 
 All subscribe to one channel together. Then single messages are published through the leader, each
 timed until the last subscriber has it. At the end all but ten leave, and a script publishes a burst

@@ -1,10 +1,11 @@
 """Measures what `--archive` costs clients, and how long backup, verify and restore take.
 
-    python -m benchmarks.archive [--rounds 6] [--seconds 3] [--s3 s3://BUCKET/PREFIX]
+    python -m benchmarks.speed.archive [--rounds 6] [--seconds 3] [--s3 s3://BUCKET/PREFIX]
 
-Clusters without and with an archive run together and take turns, as in `benchmarks.comparison`.
-A ratio is that of turns in the same round, with its 95% confidence interval. `--s3` adds a cluster
-that archives there, by the variables of AWS; its objects stay in the bucket.
+Clusters without and with an archive run together and take turns, as in
+`benchmarks.speed.comparison`. A ratio is that of turns in the same round, with its 95% confidence
+interval. `--s3` adds a cluster that archives there, by the variables of AWS; its objects stay in
+the bucket.
 """
 
 import argparse

@@ -1,6 +1,7 @@
 """Measures how thousands of blocked clients of a proxy affect a failover for its other clients.
 
-    python -m benchmarks.blocked_clients [--rounds 3] [--block-s 0] [--proxy VERSION] [CLIENTS ...]
+    python -m benchmarks.speed.blocked_clients [--rounds 3] [--block-s 0] [--proxy VERSION]
+        [CLIENTS ...]
 
 Each blocked client waits in `BRPOP` on a list of its own, while one more client writes through the
 same proxy. The leader is killed. The election counts as over when a remaining node, asked directly,

@@ -1,11 +1,12 @@
 """Counts the instructions that a node executes for typical commands on small collections.
 
-    python -m benchmarks.collection_instructions [--against COMMIT|DIRECTORY]
+    python -m benchmarks.speed.collection_instructions [--against COMMIT|DIRECTORY]
         [--checkout COMMIT|DIRECTORY] [--kind KIND ...] [--members 10 50 200] [--keys 200]
 
-A single real node runs under callgrind, as in `benchmarks.instructions`, so a count includes the
-protocol and the log. 50 connections send one operation each, and the median of three such batches
-is shown. An operation that adds a member also removes one, so the collections keep their sizes.
+A single real node runs under callgrind, as in `benchmarks.speed.instructions`, so a count includes
+the protocol and the log. 50 connections send one operation each, and the median of three such
+batches is shown. An operation that adds a member also removes one, so the collections keep their
+sizes.
 
 *Hot* operations all use one key. *Spread* operations use `--keys` keys in turn. CPU caches do not
 affect instruction counts, so any number of keys that overflows the node's own caches stands for a

@@ -1,9 +1,10 @@
 """Measures commands on collections, for three nodes of Quorate and for one Redis server.
 
-    python -m benchmarks.collection_speed [--rounds 5] [--seconds 0.3]
-    python -m benchmarks.collection_speed --against COMMIT|DIRECTORY [--checkout COMMIT|DIRECTORY]
+    python -m benchmarks.speed.collection_speed [--rounds 5] [--seconds 0.3]
+    python -m benchmarks.speed.collection_speed --against COMMIT|DIRECTORY
+        [--checkout COMMIT|DIRECTORY]
 
-Both run together and take short turns, as in `benchmarks.comparison`. 50 connections add new
+Both run together and take short turns, as in `benchmarks.speed.comparison`. 50 connections add new
 members to one collection, or read the first 100 of 1,000 members of 64 bytes.
 
 `--against` instead compares the CPU time of two versions' state machines, without a node: commands

@@ -1,7 +1,7 @@
 """Compares Quorate with other systems, or with another version of itself, on this machine.
 
-    python -m benchmarks.comparison [--only SYSTEM ...] [--kills 5]
-    python -m benchmarks.comparison --against COMMIT|DIRECTORY|interpreted
+    python -m benchmarks.speed.comparison [--only SYSTEM ...] [--kills 5]
+    python -m benchmarks.speed.comparison --against COMMIT|DIRECTORY|interpreted
 
 Both forms take `[--rounds 10] [--seconds 0.5] [--load LOAD ...]`. The speed of a machine changes
 over time, so the systems take short turns under each load, in several rounds, and only figures of

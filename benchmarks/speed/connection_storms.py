@@ -1,6 +1,6 @@
 """Measures how soon thousands of clients that connect at once are served, beside Redis.
 
-    python -m benchmarks.connection_storms [--rounds 3] [--only WORD] [--quorate PROGRAM]
+    python -m benchmarks.speed.connection_storms [--rounds 3] [--only WORD] [--quorate PROGRAM]
 
 Three nodes and one Redis server take turns. Each new client reads one key and stays connected.
 If there is a password, the clients log in first, and come from 40 loopback addresses. A client

@@ -1,6 +1,6 @@
 """Measures the commands per second and the latency of a replicated class, beside PySyncObj.
 
-    python -m benchmarks.embedding [--callers 1 50] [--rounds 5] [--seconds 1] [--on-follower]
+    python -m benchmarks.speed.embedding [--callers 1 50] [--rounds 5] [--seconds 1] [--on-follower]
 
 Each system runs in three processes, and the callers are threads or asyncio tasks in the process of
 the leader. A caller stores 100 bytes under one of 1,000 keys, waits for the result, and repeats.

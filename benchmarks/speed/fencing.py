@@ -1,6 +1,6 @@
 """Counts stale writes behind a lock while holders are paused and killed, and servers fail.
 
-    python -m benchmarks.fencing [--seconds 300] [--seed 1] [--directory DIRECTORY] [ROW ...]
+    python -m benchmarks.speed.fencing [--seconds 300] [--seed 1] [--directory DIRECTORY] [ROW ...]
 
 It needs `redis-server`, and network namespaces, as `make test-namespaces` does. In each row, four
 processes contend for a lock with a lease of 2 s, and write to a resource that refuses a token below

@@ -1,6 +1,6 @@
 """Measures the handovers per second of a contended lock, beside etcd's lock service.
 
-    python -m benchmarks.handovers [--contenders 2 10 50] [--rounds 10] [--seconds 1]
+    python -m benchmarks.speed.handovers [--contenders 2 10 50] [--rounds 10] [--seconds 1]
 
 Each contender has a connection of its own, and the connections are spread over three nodes. It
 acquires the lock, releases it at once, and joins the queue again. Only grants to another contender

@@ -1,14 +1,15 @@
 """Counts the instructions that the nodes execute for each load, however busy the machine is.
 
-    python -m benchmarks.instructions [--against COMMIT|DIRECTORY] [--checkout COMMIT|DIRECTORY]
-        [--load LOAD ...] [--operations 500] [--functions COUNT] [--proxy] [--restricted]
+    python -m benchmarks.speed.instructions [--against COMMIT|DIRECTORY]
+        [--checkout COMMIT|DIRECTORY] [--load LOAD ...] [--operations 500] [--functions COUNT]
+        [--proxy] [--restricted]
 
 Three real nodes run under valgrind's callgrind. They and the load generator take turns on a virtual
 clock, so each batch has the requests of all 50 connections, and time passes as at full speed. The
-loads are those of `benchmarks.comparison`, on 1,000 keys that exist. `lone-set` and `lone-get` have
-one connection, so each operation bears the whole cost of an entry or a read, and a share of timers.
-500 of them take one second, so only multiples of 500 include each periodic check equally often.
-`pipeline` sends ten `SET`s at once on each of the 50 connections.
+loads are those of `benchmarks.speed.comparison`, on 1,000 keys that exist. `lone-set` and
+`lone-get` have one connection, so each operation bears the whole cost of an entry or a read, and a
+share of timers. 500 of them take one second, so only multiples of 500 include each periodic check
+equally often. `pipeline` sends ten `SET`s at once on each of the 50 connections.
 
 The kernel's work is not counted, and no snapshot falls into so few operations. A cycle of Lua's
 collector does or does not, which moves a script's figure by some percent between versions; more

@@ -1,6 +1,6 @@
 """Measures job queues in the recommended setup, beside Redis with Sentinel and PostgreSQL.
 
-    python -m benchmarks.job_rates [--rounds 6] [--seconds 1.5] [--against COMMIT|DIRECTORY]
+    python -m benchmarks.speed.job_rates [--rounds 6] [--seconds 1.5] [--against COMMIT|DIRECTORY]
         [--beside Redis|PostgreSQL] [--directory build/run/job-rates] [celery celery-backlog ...]
 
 Each server and the application have their own network namespace, with a round trip of 1 ms between

@@ -1,7 +1,7 @@
 """Counts the jobs that Sidekiq, BullMQ, Celery and RQ lose or repeat when servers or workers fail.
 
-    python -m benchmarks.jobs [--kill-workers] [--runs 3] [--rounds 1] [--jobs N] [--job-ms MS]
-        [--late-s 8] [--nodes VERSION] [--directory build/run/jobs] [ROW ...]
+    python -m benchmarks.speed.jobs [--kill-workers] [--runs 3] [--rounds 1] [--jobs N]
+        [--job-ms MS] [--late-s 8] [--nodes VERSION] [--directory build/run/jobs] [ROW ...]
 
 `make bench-jobs` installs the libraries and runs all rows. It needs Node.js, Sidekiq 6 with
 Debian's `ruby-gitlab-sidekiq-fetcher`, and permission to create network namespaces. Rows named

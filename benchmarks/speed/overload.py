@@ -1,7 +1,7 @@
 """Measures writes through the proxy under overload and with slow nodes, beside their goals.
 
-    python -m benchmarks.overload [SITUATION ...] [--load scripts|plain] [--seconds 12]
-    python -m benchmarks.overload return --keys 20000 --absence 10
+    python -m benchmarks.speed.overload [SITUATION ...] [--load scripts|plain] [--seconds 12]
+    python -m benchmarks.speed.overload return --keys 20000 --absence 10
 
 Each situation starts three nodes and a proxy. Except for `return`, it takes about 30 s per load.
 

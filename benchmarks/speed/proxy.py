@@ -1,7 +1,7 @@
 """Measures what `quorate proxy` costs: its CPU time, its latency, and the work of the nodes.
 
-    python -m benchmarks.proxy [--rounds 6] [--seconds 0.5] [--nodes VERSION]
-    python -m benchmarks.proxy --against COMMIT|DIRECTORY [--rounds 6] [--seconds 0.5]
+    python -m benchmarks.speed.proxy [--rounds 6] [--seconds 0.5] [--nodes VERSION]
+    python -m benchmarks.speed.proxy --against COMMIT|DIRECTORY [--rounds 6] [--seconds 0.5]
 
 Clients use one cluster in alternating turns: directly at its leader, and through a proxy. With
 `--against`, the turns alternate between this version's proxy and nodes, and the other version's. A

@@ -1,6 +1,6 @@
 """Measures what `quorate.Redis` costs beside plain redis-py, in about 40 s.
 
-    python -m benchmarks.redis_py [SECONDS_PER_ROUND]
+    python -m benchmarks.speed.redis_py [SECONDS_PER_ROUND]
 
 One thread calls the leader of three local nodes. The clients take turns; the table has medians.
 """

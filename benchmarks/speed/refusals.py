@@ -1,6 +1,6 @@
 """Measures what a steady client notices while its node rejects other clients.
 
-    python -m benchmarks.refusals [--rounds 5] [--seconds 1.5]
+    python -m benchmarks.speed.refusals [--rounds 5] [--seconds 1.5]
 
 It starts a secure cluster of its own on the loopback interface. The steady client writes to the
 leader on one connection. The other clients come from a second loopback address, and repeat their

@@ -1,10 +1,10 @@
 """Measures how writes depend on the number of connections, values, keys, sessions and nodes.
 
-    python -m benchmarks.scaling [--seconds 3] [--only NAME ...]
+    python -m benchmarks.speed.scaling [--seconds 3] [--only NAME ...]
 
 Each table measures one cluster (that of the nodes, one cluster per row) under a load for each row:
 writes per second, latency, and the CPU time of all nodes per write. No sample begins while a
-node takes a snapshot; `benchmarks.snapshot` measures those.
+node takes a snapshot; `benchmarks.sizes.snapshot` measures those.
 """
 
 import argparse

@@ -1,6 +1,6 @@
 """Models the throughput of several clusters behind twemproxy, from their leaders' CPU time.
 
-    python -m benchmarks.several_clusters [--rounds 3] [--operations 2000] [--nodes VERSION]
+    python -m benchmarks.speed.several_clusters [--rounds 3] [--operations 2000] [--nodes VERSION]
 
 All processes share this machine, so more clusters are not faster here. It measures the CPU
 time of the busiest leader, divided by the operations of all clusters. Its inverse is the rate at

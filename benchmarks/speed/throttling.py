@@ -1,6 +1,6 @@
 """Holds locks while slow followers make the leader throttle a flood of scripts, and fails over.
 
-    python -m benchmarks.throttling [--cores 0.3 0.1] [--script-ms 40 200] [--locks 100]
+    python -m benchmarks.speed.throttling [--cores 0.3 0.1] [--script-ms 40 200] [--locks 100]
 
 Each combination starts three nodes and a proxy with default settings, and takes about a minute.
 Both followers are limited to a fraction of a core, while 100 clients of the proxy run one script

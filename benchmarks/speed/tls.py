@@ -1,9 +1,9 @@
 """Measures what TLS and a password cost, for three nodes of Quorate and for one Redis server.
 
-    python -m benchmarks.tls [--rounds 6] [--seconds 0.4]
+    python -m benchmarks.speed.tls [--rounds 6] [--seconds 0.4]
 
-All four systems run together and take short turns, as in `benchmarks.comparison`. A ratio is that
-of turns in the same round, with its 95% confidence interval.
+All four systems run together and take short turns, as in `benchmarks.speed.comparison`. A ratio is
+that of turns in the same round, with its 95% confidence interval.
 """
 
 import argparse

@@ -1,6 +1,6 @@
 """Measures the time from a write to the last of 1,000 watchers, beside etcd's watch.
 
-    python -m benchmarks.watchers [--watchers 1000] [--rounds 10] [--seconds 2]
+    python -m benchmarks.speed.watchers [--watchers 1000] [--rounds 10] [--seconds 2]
 
 Each watcher has a connection of its own, and the connections are spread over three nodes. On
 Quorate it reads a feed with `XREAD BLOCK`, and on etcd it has a watch on a prefix. The load

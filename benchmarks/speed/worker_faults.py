@@ -1,6 +1,6 @@
 """Checks that six job libraries with default settings survive faults, through the proxy.
 
-    python -m benchmarks.worker_faults [--libraries NAME ...] [--faults NAME ...]
+    python -m benchmarks.speed.worker_faults [--libraries NAME ...] [--faults NAME ...]
         [--systems NAME ...] [--idle] [--outage killed|majority|frozen] [--successor]
         [--repeat 1] [--parallel 5] [--late-s 60] [--proxy VERSION] [--nodes VERSION]
         [--directory build/run/worker-faults]

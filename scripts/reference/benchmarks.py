@@ -12,7 +12,7 @@ INTRODUCTION = """\
 Run a benchmark from the root of a checkout, after `make compile`:
 
 ```sh
-.venv/bin/python -m benchmarks.comparison --against HEAD~1
+.venv/bin/python -m benchmarks.speed.comparison --against HEAD~1
 ```
 
 Each file describes its options at the top. The results are in

@@ -1,9 +1,9 @@
 from itertools import islice
 
 import pytest
-from benchmarks.collection_instructions import OPERATIONS, requests
-from benchmarks.collection_memory import SHAPES, in_quorate
 from benchmarks.harness.collection_data import LoneMachine, typical_key
+from benchmarks.sizes.collection_memory import SHAPES, in_quorate
+from benchmarks.speed.collection_instructions import OPERATIONS, requests
 
 LENGTHS = {"list": b"LLEN", "hash": b"HLEN", "set": b"SCARD", "zset": b"ZCARD"}
 

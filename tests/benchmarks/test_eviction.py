@@ -3,7 +3,7 @@
 from statistics import fmean
 
 import pytest
-from benchmarks.eviction import draw, exact_lru, exact_random, of_machine
+from benchmarks.micro.eviction import draw, exact_lru, exact_random, of_machine
 
 CAPACITY = 200
 

@@ -2,7 +2,7 @@ import pytest
 from benchmarks.harness.counting.counted_cluster import find_valgrind
 from benchmarks.harness.counting.profiles import read_profile, read_total
 from benchmarks.harness.systems.system import NotInstalledError
-from benchmarks.instructions import measure, thousands
+from benchmarks.speed.instructions import measure, thousands
 
 PROFILE = """\
 events: Ir

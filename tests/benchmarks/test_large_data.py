@@ -1,6 +1,6 @@
 import pytest
 from benchmarks.harness.tables import read_cells
-from benchmarks.large_data import PARTS, main
+from benchmarks.sizes.large_data import PARTS, main
 
 
 @pytest.mark.soak

@@ -1,4 +1,4 @@
-import importlib
+import importlib.util
 
 import pytest
 from benchmarks import SUBJECTS
@@ -7,7 +7,12 @@ from scripts.reference import ROOT
 PROGRAMS = [path for folder in SUBJECTS for path in (ROOT / "benchmarks" / folder).glob("*.py")]
 
 
-@pytest.mark.parametrize("name", sorted(path.stem for path in PROGRAMS))
-def test_program_is_found_by_its_name_and_fits_the_product(name):
-    program = importlib.import_module(f"benchmarks.{name}")
-    assert f"python -m benchmarks.{name}" in program.__doc__
+@pytest.mark.parametrize("path", sorted(PROGRAMS), ids=lambda path: path.stem)
+def test_program_shows_its_command_and_fits_the_product(path):
+    name = f"benchmarks.{path.parent.name}.{path.stem}"
+    assert f"python -m {name}" in importlib.import_module(name).__doc__
+
+
+def test_commands_of_the_previous_release_find_their_programs():
+    for path in PROGRAMS:
+        assert importlib.util.find_spec(f"benchmarks.{path.stem}").origin == str(path)

@@ -1,1 +1,1 @@
-"""The programs of `benchmarks.backlogs`."""
+"""The programs of `benchmarks.sizes.backlogs`."""

@@ -1,1 +1,1 @@
-"""The parts of `benchmarks.instructions`: a cluster in lock step, and callgrind's files."""
+"""The parts of `benchmarks.speed.instructions`: a cluster in lock step, and callgrind's files."""

@@ -1,1 +1,1 @@
-"""The processes of `benchmarks.embedding`."""
+"""The processes of `benchmarks.speed.embedding`."""

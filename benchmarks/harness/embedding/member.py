@@ -1,4 +1,4 @@
-"""One process of `benchmarks.embedding`: it answers requests on its input, and makes the load.
+"""One process of `benchmarks.speed.embedding`: it answers requests, and generates the load.
 
 It also runs in PySyncObj's virtual environment, so it imports nothing from Quorate.
 """

@@ -1,4 +1,4 @@
-"""A PySyncObj node for `benchmarks.embedding`. It runs in PySyncObj's own virtual environment.
+"""A PySyncObj node for `benchmarks.speed.embedding`. It runs in PySyncObj's virtual environment.
 
 PySyncObj has no interface for asyncio, so its callback completes a future.
 """

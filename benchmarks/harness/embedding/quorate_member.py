@@ -1,4 +1,4 @@
-"""A Quorate node for `benchmarks.embedding`."""
+"""A Quorate node for `benchmarks.speed.embedding`."""
 
 # ruff: noqa: RUF012 - each instance gets a copy of a default
 from functools import partial

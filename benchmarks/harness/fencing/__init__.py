@@ -1,1 +1,1 @@
-"""The parts of `benchmarks.fencing`: contenders, the resource, the faults, and the verdict."""
+"""The parts of `benchmarks.speed.fencing`: contenders, the resource, the faults and the verdict."""

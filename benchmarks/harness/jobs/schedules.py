@@ -1,4 +1,4 @@
-"""The faults that `benchmarks.jobs` injects, and their times."""
+"""The faults that `benchmarks.speed.jobs` injects, and their times."""
 
 import time
 from collections.abc import Callable, Sequence

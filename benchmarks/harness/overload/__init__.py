@@ -1,1 +1,1 @@
-"""Slow nodes and impatient clients, for `benchmarks.overload`."""
+"""Slow nodes and impatient clients, for `benchmarks.speed.overload`."""

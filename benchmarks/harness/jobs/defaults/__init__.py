@@ -1,1 +1,1 @@
-"""The parts of `benchmarks.worker_faults`, which runs job libraries with default settings."""
+"""The parts of `benchmarks.speed.worker_faults`, which runs job libraries with default settings."""

@@ -15,7 +15,7 @@ Places = Mapping[int, Sequence[str]]
 
 
 class Harm(StrEnum):
-    """What a fault can do to jobs and workers. `benchmarks.worker_faults` defines each term."""
+    """What a fault can do to jobs and workers. `benchmarks.speed.worker_faults` has the terms."""
 
     LOST = "lost"
     DUPLICATED = "duplicated"

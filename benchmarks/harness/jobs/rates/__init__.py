@@ -1,1 +1,1 @@
-"""The parts of `benchmarks.job_rates`: the systems, and applications whose jobs do nothing."""
+"""The parts of `benchmarks.speed.job_rates`: the systems, and applications with empty jobs."""

@@ -2,7 +2,7 @@
 
 *Computed memory* is an estimate of memory use that decides which writes are rejected at
 `maxmemory`. All nodes must agree on it, so it depends only on replicated state, and the level fixes
-the formulas. `python -m benchmarks.collection_memory` compares them with real memory use.
+the formulas. `python -m benchmarks.sizes.collection_memory` compares them with real memory use.
 """
 
 from collections import deque
