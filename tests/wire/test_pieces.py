@@ -122,6 +122,21 @@ def test_receipts_are_contact_until_a_request_has_arrived():
     assert line.sender.receipts_are_contact(heard_at=line.arrived[4])
 
 
+def test_receipts_for_earlier_pieces_prove_no_arrival():
+    """More pieces are written behind a heartbeat, while receipts come for those in front of it."""
+    line = Line(bytes_per_s=1000 * MBIT)
+    line.send(entries(1, 4 * MIB))  # opens the window
+    line.run_until(SECOND_US)
+    line.bytes_per_s = 100 * MBIT
+    heard_at = line.now - 1
+    line.send(entries(2, 8 * MIB))
+    line.send(heartbeat(3))
+    while 3 not in line.arrived:
+        assert line.sender.receipts_are_contact(heard_at=heard_at)
+        line.run_until(line.now + 1_000)
+    assert 2 not in line.arrived
+
+
 @pytest.mark.parametrize("large", [entries(1, 20_000), Forward(1, 1, bytes(20_000))], ids=type)
 def test_receipts_for_a_resent_request_are_no_contact(large):
     line = Line(bytes_per_s=10 * MBIT)
