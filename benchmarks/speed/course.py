@@ -11,9 +11,9 @@ import sys
 
 from benchmarks.harness.tables import format_table
 
-from quorate.testing.lab.environment.world import SECOND_US, Edition
-from quorate.testing.lab.planned_runs import PlannedRun, run_planned
-from quorate.testing.lab.runner import ClockKind
+from quorate.lab.environment.world import SECOND_US, Edition
+from quorate.lab.planned_runs import PlannedRun, run_planned
+from quorate.lab.runner import ClockKind
 
 SAMPLE = {
     "TestBasic3A": [(15.1, 12882, 2587)],

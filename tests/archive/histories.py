@@ -11,9 +11,9 @@ from quorate.archive.contents import PieceContents
 from quorate.codec.log import decode_record
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.restore.replay import ArchiveReader, Replay
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.readables import ReadableBytes
 from quorate.storage.snapshot_file import SnapshotWriter
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 WRITER = "0123abcd"
 CLOCK_OFFSETS = {1: 1_600_000_000_000}

@@ -19,7 +19,7 @@ from quorate.archive.object_store import ArchiveError
 from quorate.archive.view import ArchiveView, find_gaps, list_end
 from quorate.codec.origin import NO_ORIGIN, new_origin
 from quorate.restore.points_in_time import verify_archive
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
+from quorate.simulator.machines.memory_disk import MemoryDisk
 
 DAY_MS = 86_400_000
 

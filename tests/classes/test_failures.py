@@ -23,10 +23,10 @@ from quorate.raft.messages import InstallSnapshot, StepReport
 from quorate.replica.records import LevelChange
 from quorate.replica.state_machine import ApplyError
 from quorate.server.life.cycle import remember_shutdown
-from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster
-from quorate.testing.simulator.machines.server import Hardware
-from quorate.testing.simulator.machines.timing import DrawnSlices
-from quorate.testing.simulator.settings import HEALTHY, fork
+from quorate.simulator.cluster import SECOND_US, SimulatedCluster
+from quorate.simulator.machines.server import Hardware
+from quorate.simulator.machines.timing import DrawnSlices
+from quorate.simulator.settings import HEALTHY, fork
 from quorate.wire.announcement import LEVELS, Levels
 
 ERRORS = [MemoryError, RecursionError, ImportError, SystemError, OSError]

@@ -14,7 +14,7 @@ from quorate.cli.main import main
 from quorate.kv.catalogue import COMMANDS
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.server.config import ServerEnvironment
-from quorate.testing.torture.faulty_disk import DiskControl, FaultyDisk
+from quorate.verification.torture.faulty_disk import DiskControl, FaultyDisk
 
 PROGRAM = (sys.executable, "-P", __file__)
 HALF = b"half-applied"

@@ -31,13 +31,13 @@ from tests.faults.plants import (
 from tests.faults.seeds import SEEDS
 from tests.raft.random_worlds import churn
 
-from quorate.testing.lab import suite
-from quorate.testing.lab.environment.world import CheckFailedError, Edition
-from quorate.testing.lab.runner import ClockKind, Judgement, run_scenario
-from quorate.testing.simulator.faults.schedule import KINDS
-from quorate.testing.simulator.foundings import simulate_foundings
-from quorate.testing.simulator.settings import RunOptions, draw_options
-from quorate.testing.simulator.world import World
+from quorate.lab import suite
+from quorate.lab.environment.world import CheckFailedError, Edition
+from quorate.lab.runner import ClockKind, Judgement, run_scenario
+from quorate.simulator.faults.schedule import KINDS
+from quorate.simulator.settings import RunOptions, draw_options
+from quorate.verification.swarm.foundings import simulate_foundings
+from quorate.verification.swarm.world import World
 
 
 def describe_failure(plant, run):

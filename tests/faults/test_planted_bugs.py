@@ -11,7 +11,7 @@ from tests.simulation.test_snapshot_cycle import (
     run_deposed_leader,
 )
 
-from quorate.testing.simulator.violations import InvariantError
+from quorate.simulator.violations import InvariantError
 
 pytestmark = pytest.mark.interpreted
 

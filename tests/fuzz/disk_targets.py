@@ -40,13 +40,13 @@ from quorate.raft.snapshot import SnapshotMetadata
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import SessionLimits
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.disk import Disk
 from quorate.storage.errors import CorruptionError, UnsupportedFormatError
 from quorate.storage.frames import encode_frame, frame_offset, scan_frames
 from quorate.storage.identity import FILE_NAME, Identity, load_identity, save_identity
 from quorate.storage.segments import segment_name
 from quorate.storage.snapshot_file import SnapshotWriter, check_snapshot, read_sections
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 MEMBERS = tuple(Member(NodeId(node), f"peer:{node}", f"client:{node}") for node in (1, 2, 3))
 IDENTITY = Identity(

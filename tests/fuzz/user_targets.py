@@ -27,8 +27,8 @@ from quorate.kv.formats.entries import (
 from quorate.kv.machine import KeyValueMachine
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.users_file import FILE_NAME, load_users, save_users
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 from quorate.wire.resp_client import encode_command
 
 RULES = (

@@ -12,7 +12,7 @@ from quorate.cli.up.cluster_file import LocalMember
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 from quorate.testing.proxies import Proxies
-from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults
+from quorate.verification.torture.faulty_disk import DiskControl, DiskFaults
 
 
 def observe(machine):
@@ -36,7 +36,7 @@ class FaultyMachines(Machines):
 
     def __init__(self, directory, *options):
         self._table = directory / "proxies.json"
-        program = (*impatient("quorate.testing.torture.server"), str(self._table))
+        program = (*impatient("quorate.verification.torture.server"), str(self._table))
         super().__init__(directory, program, (*PATIENT_FOLLOWERS, *options))
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever)

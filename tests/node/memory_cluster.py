@@ -24,13 +24,13 @@ from quorate.raft.configuration import Member, NodeId
 from quorate.raft.messages import PeerMessage
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SessionLimits, SnapshotSettings
-from quorate.testing.simulator.cluster import SimulatedCluster
-from quorate.testing.simulator.machines.driver import MemoryDriver
-from quorate.testing.simulator.machines.network import Network
-from quorate.testing.simulator.machines.scheduler import FIRST_UNIX_MS
-from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
-from quorate.testing.simulator.machines.server_disk import CLUSTER_ID
-from quorate.testing.simulator.settings import HEALTHY
+from quorate.simulator.cluster import SimulatedCluster
+from quorate.simulator.machines.driver import MemoryDriver
+from quorate.simulator.machines.network import Network
+from quorate.simulator.machines.scheduler import FIRST_UNIX_MS
+from quorate.simulator.machines.server import Hardware, SimulatedServer
+from quorate.simulator.machines.server_disk import CLUSTER_ID
+from quorate.simulator.settings import HEALTHY
 from quorate.wire.announcement import LEVELS, RELEASE_PREFIX, Levels
 from quorate.wire.clock_message import ClockAnswer
 from quorate.wire.peer_hello import Hello

@@ -14,8 +14,8 @@ from tests.support.slice_timers import EveryPausePoint
 from quorate.raft.messages import PreVote, RequestVote
 from quorate.raft.settings import Settings
 from quorate.replica.settings import NEVER, SnapshotSettings
+from quorate.simulator.machines.driver import WriteChunk
 from quorate.storage.snapshots import RECEIVED
-from quorate.testing.simulator.machines.driver import WriteChunk
 
 SECOND = 1_000_000
 TIMEOUT = 3 * SECOND

@@ -6,10 +6,10 @@ from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.route import KnownCluster, Route
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
-from quorate.testing.simulator.cluster import SimulatedCluster
-from quorate.testing.simulator.settings import HEALTHY
-from quorate.testing.simulator.workloads.client_drivers import SimulatedClientLinks
-from quorate.testing.simulator.workloads.proxy_host import ProxiedSocket, SimulatedProxyHost
+from quorate.simulator.client_drivers import SimulatedClientLinks
+from quorate.simulator.cluster import SimulatedCluster
+from quorate.simulator.settings import HEALTHY
+from quorate.verification.swarm.workloads.proxy_host import ProxiedSocket, SimulatedProxyHost
 from quorate.wire.resp_client import ReplyParser
 
 

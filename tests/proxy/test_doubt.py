@@ -3,7 +3,7 @@
 import pytest
 from tests.proxy.rig import Rig
 
-from quorate.testing.simulator.cluster import address_of
+from quorate.simulator.cluster import address_of
 
 JOB = """'{"class":"Job","jid":"a"}'"""
 

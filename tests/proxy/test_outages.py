@@ -3,8 +3,8 @@
 import pytest
 from tests.proxy.rig import Rig, crash_before_reply
 
-from quorate.testing.simulator.cluster import address_of
-from quorate.testing.simulator.machines.network import links_between
+from quorate.simulator.cluster import address_of
+from quorate.simulator.machines.network import links_between
 
 
 def test_writes_are_merged_and_executed_once_through_a_failover():

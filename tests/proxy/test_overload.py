@@ -6,7 +6,7 @@ import pytest
 from tests.proxy.rig import Rig
 
 from quorate.protocol.overload import OVERLOADED
-from quorate.testing.simulator.machines.network import links_between
+from quorate.simulator.machines.network import links_between
 
 pytestmark = pytest.mark.long
 

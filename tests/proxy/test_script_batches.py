@@ -11,7 +11,7 @@ from quorate.client.core.pipelines.requests import (
     LinkRequest,
 )
 from quorate.client.core.pipelines.runs import BatchRoom
-from quorate.testing.simulator.unequal_speeds import BusyCluster
+from quorate.verification.swarm.unequal_speeds import BusyCluster
 from quorate.wire.resp_client import encode_command
 
 pytestmark = pytest.mark.long

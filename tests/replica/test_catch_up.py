@@ -13,11 +13,11 @@ from quorate.replica.catch_up import ProgressSaver, SnapshotOffers
 from quorate.replica.history import ApplyHistory
 from quorate.replica.settings import ReplicaLimits, SnapshotSettings
 from quorate.replica.snapshot_taker import SnapshotTaker
+from quorate.simulator.cluster import SECOND_US, SimulatedCluster
+from quorate.simulator.settings import HEALTHY
 from quorate.storage.errors import DiskFullError
 from quorate.storage.snapshots import RECEIVED, Snapshots
-from quorate.testing.simulator.cluster import SECOND_US, SimulatedCluster
-from quorate.testing.simulator.settings import HEALTHY
-from quorate.testing.simulator.unequal_speeds import STEP_NS, BusyCluster
+from quorate.verification.swarm.unequal_speeds import STEP_NS, BusyCluster
 
 pytestmark = pytest.mark.long
 

@@ -5,14 +5,14 @@ from tests.node.slow_entries import SlowCluster
 
 from quorate.replica import flow
 from quorate.replica.flow import MAX_PAUSE_US
-from quorate.testing.simulator.cluster import SECOND_US
-from quorate.testing.simulator.unequal_speeds import (
+from quorate.simulator.cluster import SECOND_US
+from quorate.simulator.violations import InvariantError
+from quorate.verification.swarm.unequal_speeds import (
     MAX_LAG_US,
     STEP_NS,
     BusyCluster,
     simulate_unequal_speeds,
 )
-from quorate.testing.simulator.violations import InvariantError
 
 pytestmark = pytest.mark.long
 

@@ -18,8 +18,8 @@ from quorate.node.calls.replies import encode_write_reply
 ROOT = Path(__file__).parents[2]
 LIVES = """
 import sys
-from quorate.testing.simulator.settings import RunOptions
-from quorate.testing.swarm.runs import simulate
+from quorate.simulator.settings import RunOptions
+from quorate.verification.swarm.runs import simulate
 
 for seed in range(1, 4):
     result = simulate(RunOptions(seed=seed, seconds=3, **dict.fromkeys(sys.argv[1:], True)))

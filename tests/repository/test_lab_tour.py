@@ -13,7 +13,7 @@ from tests.support.eventually import HANG_S, eventually
 from tests.support.steady import steady
 
 from quorate import Clerk
-from quorate.testing.lab.suite import SCENARIOS
+from quorate.lab.suite import SCENARIOS
 
 ROOT = Path(__file__).parents[2]
 TOUR = (ROOT / "docs/internals/lab-tour.md").read_text()

@@ -13,9 +13,9 @@ from quorate.archive.contents import NoSuchPointInTimeError, PieceContents
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.restore.points_in_time import PointInTime, replay_to_point_in_time
 from quorate.restore.replay import ArchiveReader, Replay
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.readables import ReadableBytes
 from quorate.storage.snapshot_file import SnapshotWriter
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 
 def archive_of(log, snapshots=(), lost=()):

@@ -17,10 +17,10 @@ from quorate.replica.replicated_state import encode_level
 from quorate.replica.state_machine import NewHistory
 from quorate.restore.new_cluster import check_is_unused, write_new_cluster
 from quorate.restore.replay import Replay
+from quorate.simulator.machines.memory_disk import MemoryDisk, StoppedError
 from quorate.storage.errors import IdentityError
 from quorate.storage.identity import has_identity
 from quorate.storage.store import Store
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 
 MEMBER = Member(4, "127.0.0.1:8001", "127.0.0.1:7001", "d" * 32)
 DATE_MS = 1_798_236_447_123

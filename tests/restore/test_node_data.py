@@ -17,9 +17,9 @@ from quorate.replica.state_machine import ApplyError, Place
 from quorate.restore.new_cluster import is_made, make_cluster_without, write_snapshot
 from quorate.restore.node_data import NodeData
 from quorate.restore.points_in_time import PointInTime
+from quorate.simulator.machines.memory_disk import MemoryDisk, StoppedError
 from quorate.storage.snapshots import named_snapshots
 from quorate.storage.store import Store
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 from quorate.wire.announcement import LEVELS
 
 MEMBER = Member(1, "127.0.0.1:8001", "127.0.0.1:7001", "n" * 32)

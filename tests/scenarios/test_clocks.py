@@ -78,7 +78,7 @@ def test_no_module_reads_the_wall_clock():
             ("server/process/output.py", "time"),
             ("server/process/output.py", "from datetime"),
         },
-        ("testing/torture/command.py", "from datetime"),
+        ("verification/torture/command.py", "from datetime"),
         # For the dates of certificates.
         *{
             (f"runtime/tls/{name}.py", "from datetime")

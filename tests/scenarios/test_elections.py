@@ -5,7 +5,7 @@ from tests.simulation.cluster import SECOND, TIMEOUT, settings, started, term_of
 
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.settings import Settings
-from quorate.testing.simulator.machines.network import links_between
+from quorate.simulator.machines.network import links_between
 
 AWAY = 20 * TIMEOUT
 

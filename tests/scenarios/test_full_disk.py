@@ -15,7 +15,7 @@ import pytest
 from tests.simulation.cluster import MS, TIMEOUT, settings, started, value_at
 
 from quorate.replica.settings import SnapshotSettings
-from quorate.testing.swarm.rare_events import count_rare_events
+from quorate.verification.swarm.rare_events import count_rare_events
 
 SETTINGS = settings(
     snapshots=SnapshotSettings(max_raft_state=10_000, retry_us=100 * MS), segment_size=4_096

@@ -19,7 +19,7 @@ from tests.simulation.cluster import MS, SECOND, settings, started
 
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.settings import Settings
-from quorate.testing.simulator.machines.network import links_between
+from quorate.simulator.machines.network import links_between
 
 SHORT_TIMEOUTS = Settings(
     election_timeout_us=100 * MS, heartbeat_interval_us=20 * MS, append_timeout_us=30 * MS

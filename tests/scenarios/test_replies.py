@@ -5,7 +5,7 @@ from tests.simulation.cluster import LIMITS, MS, SECOND, settings, started, valu
 
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.settings import Settings
-from quorate.testing.simulator.settings import PERFECT, NetworkFaults
+from quorate.simulator.settings import PERFECT, NetworkFaults
 
 # ---------------------------------------------------------------------- 5: crossed replies
 

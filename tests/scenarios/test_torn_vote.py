@@ -17,7 +17,7 @@ from tests.simulation.cluster import MS, settings
 
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import RequestVote
-from quorate.testing.simulator.cluster import SimulatedCluster
+from quorate.simulator.cluster import SimulatedCluster
 
 VOTER = NodeId(3)
 TERMS = 45

@@ -7,8 +7,8 @@ from quorate.node.limits import NodeLimits
 from quorate.node.settings import NodeSettings
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SessionLimits, SnapshotSettings
-from quorate.testing.simulator.cluster import SimulatedCluster
-from quorate.testing.simulator.settings import ServerSettings
+from quorate.simulator.cluster import SimulatedCluster
+from quorate.simulator.settings import ServerSettings
 
 MS = 1_000
 SECOND = 1_000_000

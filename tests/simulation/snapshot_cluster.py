@@ -10,11 +10,11 @@ from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import NodeId
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
-from quorate.testing.simulator.checks.history import History
-from quorate.testing.simulator.cluster import SimulatedCluster, address_of
-from quorate.testing.simulator.settings import ClientSettings, ServerSettings
-from quorate.testing.simulator.workloads.appends import LargeValuesClient, PlainClient
-from quorate.testing.simulator.workloads.base import ClientSetup
+from quorate.simulator.checks.history import History
+from quorate.simulator.cluster import SimulatedCluster, address_of
+from quorate.simulator.settings import ClientSettings, ServerSettings
+from quorate.verification.swarm.workloads.appends import LargeValuesClient, PlainClient
+from quorate.verification.swarm.workloads.base import ClientSetup
 
 LARGE_VALUES = 4
 """With as many large values, a snapshot has several sections and is sent in several pieces."""

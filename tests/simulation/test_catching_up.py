@@ -15,8 +15,8 @@ from tests.simulation.snapshot_cluster import VICTIM, SnapshotCluster, has_appli
 from quorate.node.settings import NodeSettings
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
-from quorate.testing.simulator.cluster import address_of
-from quorate.testing.simulator.settings import ServerSettings
+from quorate.simulator.cluster import address_of
+from quorate.simulator.settings import ServerSettings
 
 LIMIT = 30_000
 FACTOR = 8

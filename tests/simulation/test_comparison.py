@@ -4,10 +4,10 @@ import pytest
 
 from quorate.kv.formats import short_writes
 from quorate.replica.replica import Replica
-from quorate.testing.simulator.checks.invariants import Invariants
-from quorate.testing.simulator.settings import RunOptions
-from quorate.testing.simulator.violations import InvariantError
-from quorate.testing.simulator.world import World
+from quorate.simulator.checks.invariants import Invariants
+from quorate.simulator.settings import RunOptions
+from quorate.simulator.violations import InvariantError
+from quorate.verification.swarm.world import World
 
 OPTIONS = RunOptions(seed=1, seconds=4, tempo=6)
 

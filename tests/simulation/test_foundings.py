@@ -3,10 +3,10 @@
 import pytest
 
 from quorate.node.settings import NodeSettings
-from quorate.testing.simulator.cluster import SimulatedCluster
-from quorate.testing.simulator.foundings import agree_in_advance, simulate_foundings
-from quorate.testing.simulator.machines.network import links_between
-from quorate.testing.simulator.settings import ServerSettings
+from quorate.simulator.cluster import SimulatedCluster
+from quorate.simulator.machines.network import links_between
+from quorate.simulator.settings import ServerSettings
+from quorate.verification.swarm.foundings import agree_in_advance, simulate_foundings
 
 SETTINGS = ServerSettings(node=NodeSettings(), sync_us=200, slow_sync=0.0, segment_size=16_384)
 

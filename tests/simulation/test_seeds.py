@@ -6,8 +6,8 @@ from functools import partial
 import pytest
 from tests.support.soak import first_seed
 
-from quorate.testing.simulator.settings import RunOptions, draw_options
-from quorate.testing.simulator.world import World
+from quorate.simulator.settings import RunOptions, draw_options
+from quorate.verification.swarm.world import World
 
 pytestmark = pytest.mark.long
 

@@ -13,10 +13,10 @@ from tests.simulation.cluster import SECOND, TIMEOUT, settings, started
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.core import Raft
 from quorate.raft.messages import AppendEntries
-from quorate.testing.simulator.cluster import address_of
-from quorate.testing.simulator.machines import slow_line
-from quorate.testing.simulator.workloads.appends import LargeValuesClient
-from quorate.testing.simulator.workloads.base import ClientSetup
+from quorate.simulator.cluster import address_of
+from quorate.simulator.machines import slow_line
+from quorate.verification.swarm.workloads.appends import LargeValuesClient
+from quorate.verification.swarm.workloads.base import ClientSetup
 
 MEGABYTE = 1_000_000
 MBIT = 1_000_000 // 8

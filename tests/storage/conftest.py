@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from quorate.runtime.files.disk import DirectoryDisk
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.disk import Disk
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 
 @pytest.fixture(params=["memory", "directory"])

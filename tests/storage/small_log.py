@@ -7,11 +7,11 @@ sectors, one of which holds only zeros.
 from tests.storage.logs import BEGINNING, entry, write
 
 from quorate.raft.entry import Entry, EntryKind
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.frames import scan_frames
 from quorate.storage.recovery import LogContents, recover_log
 from quorate.storage.segments import segment_name, segment_numbers
 from quorate.storage.wal import WriteAheadLog
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 SEGMENT_SIZE = 2048
 SEGMENTS = (1, 2, 3)

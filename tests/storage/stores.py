@@ -6,10 +6,10 @@ from quorate.raft.configuration import Member, NodeId
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.ready import LogWrite
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.disk import Disk
 from quorate.storage.snapshots import SnapshotPart, Snapshots
 from quorate.storage.store import Store
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 SEGMENT_SIZE = 1024
 MEMBERS = tuple(Member(NodeId(node), f"h:{node}") for node in (1, 2, 3))

@@ -7,11 +7,11 @@ import random
 from tests.storage.test_disaster import SEGMENT_SIZE, survivor
 
 from quorate.protocol.status import Quarantine
+from quorate.simulator.machines.memory_disk import MemoryDisk, StoppedError
 from quorate.storage.adoption import discard_state
 from quorate.storage.identity import Adoption
 from quorate.storage.restart import last_index
 from quorate.storage.store import Store
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 
 CHOICE = Adoption(1_000, 1)
 

@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 from quorate.kv.acl.users import Users
 from quorate.raft.configuration import Configuration, Member
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.backup import Backup, cluster_in_file_name
 from quorate.storage.backup_reader import MAX_FILES, NoBackupError, check_backup
 from quorate.storage.readables import ReadableBytes
 from quorate.storage.snapshots import SnapshotPart
 from quorate.storage.store import Store
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 MEMBERS = (Member(1, "peer:1", "client:1"),)
 COVERED = SnapshotMetadata(index=7, term=2, time_ms=0, configuration=Configuration(voters=MEMBERS))

@@ -15,13 +15,13 @@ from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.ready import LogWrite
 from quorate.raft.settings import Settings
 from quorate.raft.snapshot import LogStart, SnapshotMetadata
+from quorate.simulator.machines.memory_disk import MemoryDisk, StoppedError
 from quorate.storage.disaster import Survivor, examine_survivor, make_new_cluster
 from quorate.storage.disk import Disk
 from quorate.storage.errors import IdentityError, NoDataError, RecoveryError
 from quorate.storage.identity import load_identity, save_identity
 from quorate.storage.snapshots import SnapshotPart
 from quorate.storage.store import Store
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 
 SEGMENT_SIZE = 1024
 ME = NodeId(2)

@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from quorate.lab.environment.persister import Persister
 from quorate.runtime.files.disk import DirectoryDisk
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.disk import Disk
 from quorate.storage.errors import DiskFailedError
-from quorate.testing.lab.environment.persister import Persister
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
-from quorate.testing.torture.faulty_disk import DiskControl, FaultyDisk
+from quorate.verification.torture.faulty_disk import DiskControl, FaultyDisk
 
 
 @pytest.fixture(params=["memory", "directory", "persister", "obedient"])

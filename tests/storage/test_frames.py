@@ -6,6 +6,7 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.disk import SECTOR_SIZE
 from quorate.storage.frames import (
     HEADER_SIZE,
@@ -20,7 +21,6 @@ from quorate.storage.frames import (
     scan_frames,
 )
 from quorate.storage.records import Frame
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 FILE_SIZE = 8192
 

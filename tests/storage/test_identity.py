@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from quorate.raft.configuration import Member, NodeId
+from quorate.simulator.machines.memory_disk import MemoryDisk, StoppedError
 from quorate.storage.errors import CorruptionError, IdentityError, UnsupportedFormatError
 from quorate.storage.identity import (
     FILE_NAME,
@@ -15,7 +16,6 @@ from quorate.storage.identity import (
     load_identity,
     save_identity,
 )
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 
 IDENTITY = Identity(
     cluster_id="c1",

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorate.simulator.machines.memory_disk import MemoryDisk, StoppedError
 from quorate.storage.disk import SECTOR_SIZE
 from quorate.storage.errors import DiskFailedError, DiskFullError
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 
 SEEDS = range(60)
 

@@ -5,8 +5,8 @@ import random
 import pytest
 
 from quorate.protocol.status import Quarantine
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.quarantine import load_quarantine, remove_quarantine, save_quarantine
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 QUARANTINE = Quarantine("its data differs from that of nodes 1 and 3 at index 812", since_ms=7)
 

@@ -9,6 +9,7 @@ from tests.storage.logs import SEGMENT_SIZE, entry, new_log, reopen, save, write
 from quorate.codec.log import LogRecord, SegmentHeader, StartRecord, WriteRecord, encode_record
 from quorate.raft.configuration import NodeId
 from quorate.raft.snapshot import LogStart
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.disk import Disk
 from quorate.storage.errors import (
     CorruptionError,
@@ -23,7 +24,6 @@ from quorate.storage.segments import (
     segment_name,
     segment_numbers,
 )
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 
 def put_segment(disk: Disk, number: int, *records: LogRecord, first_sequence: int = 1) -> None:

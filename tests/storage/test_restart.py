@@ -10,13 +10,13 @@ from quorate.codec.snapshot import SnapshotEnd, SnapshotHeader, encode_snapshot_
 from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.ready import DurableState, LogWrite
 from quorate.raft.snapshot import LogStart, SnapshotMetadata
+from quorate.simulator.machines.memory_disk import MemoryDisk, StoppedError
 from quorate.storage.errors import CorruptionError, UnsupportedFormatError
 from quorate.storage.frames import encode_frame, frame_offset
 from quorate.storage.segments import segment_name, segment_numbers
 from quorate.storage.snapshot_file import FORMAT_VERSION
 from quorate.storage.snapshots import SnapshotPart, Snapshots, snapshot_name
 from quorate.storage.store import Store
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 
 
 def store_with(*writes: LogWrite) -> tuple[MemoryDisk, Store]:

@@ -11,10 +11,10 @@ from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.ready import DurableState, LogWrite
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.errors import CorruptionError, DiskFullError, IdentityError, NoDataError
 from quorate.storage.segments import segment_name
 from quorate.storage.snapshots import SnapshotPart
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 ENTRY = Entry(1, 1, 5, EntryKind.DATA, b"data")
 

@@ -9,6 +9,7 @@ from tests.storage.logs import BEGINNING, SEGMENT_SIZE, entry, new_log, reopen, 
 from quorate.raft.configuration import NodeId
 from quorate.raft.snapshot import LogStart
 from quorate.runtime.files.disk import DirectoryDisk
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.errors import (
     DiskFailedError,
     DiskFullError,
@@ -23,7 +24,6 @@ from quorate.storage.segments import (
     segment_size_for,
 )
 from quorate.storage.wal import WriteAheadLog
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 
 class UnremovableDisk(MemoryDisk):

@@ -18,11 +18,11 @@ from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.ready import LogWrite
 from quorate.raft.snapshot import LogStart
+from quorate.simulator.machines.memory_disk import MemoryDisk, StoppedError
 from quorate.storage.errors import DiskFailedError, DiskFullError, IdentityError
 from quorate.storage.recovery import LogContents
 from quorate.storage.store import Store
 from quorate.storage.wal import WriteAheadLog
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 
 State = tuple[int, NodeId | None, tuple[Entry, ...]]
 EMPTY: State = (0, None, ())

@@ -127,20 +127,20 @@ GROUPS = {
     },
     "Test Quorate itself": {
         "demo": ListedCommand(
-            "quorate.testing.demo.command",
+            "quorate.verification.demo.command",
             "Kills real servers while clients write, then checks every write. Takes half a minute.",
         ),
         "torture": ListedCommand(
-            "quorate.testing.torture.command",
+            "quorate.verification.torture.command",
             "Injects faults into real servers, and checks the answers that their clients got.",
         ),
         "swarm": ListedCommand(
-            "quorate.testing.swarm.command",
+            "quorate.verification.swarm.command",
             "Tests Quorate's production code on simulated clusters with injected faults.",
         ),
-        "lab": ListedCommand("quorate.testing.lab.command", "Runs the tests of MIT's Raft course."),
+        "lab": ListedCommand("quorate.lab.command", "Runs the tests of MIT's Raft course."),
         "check": ListedCommand(
-            "quorate.testing.checker.command", "Decides whether a recorded history is linearizable."
+            "quorate.checker.command", "Decides whether a recorded history is linearizable."
         ),
     },
 }

@@ -1,4 +1,4 @@
-"""Tools for testing your application and Quorate itself. Servers and clients never use them.
+"""Tools for users who test their own applications. Servers and clients never use them.
 
 `TemporaryCluster` runs real nodes for the duration of a `with` block. You can kill, pause or
 partition each `TemporaryNode`. With pytest, use the fixtures `quorate_node` and `quorate_cluster`.
@@ -7,19 +7,8 @@ See docs/develop/testing.md for examples.
 `Simulation`, or the fixture `simulation`, runs a replicated class in virtual time and injects
 faults. See docs/develop/embedding/testing.md.
 
-| directory | command | what it does |
-|---|---|---|
-| `temporary` | | runs real nodes for your tests |
-| `classes` | | runs your replicated class and its clients in the simulator |
-| `simulator` | | runs whole clusters in virtual time, with faults generated from a seed |
-| `swarm` | `quorate swarm` | runs thousands of simulated clusters, or shows one on a web page |
-| `lab` | `quorate lab` | runs the tests of MIT's Raft course against the production code |
-| `torture` | `quorate torture` | breaks networks, disks and processes of real servers under load |
-| `demo` | `quorate demo` | kills real servers under load, then checks every write |
-| `checker` | `quorate check` | decides whether a recorded history is linearizable |
-
-`simulator` and `checker` are libraries that the commands use. docs/internals/testing.md explains
-what each command checks.
+`temporary` and `proxies` implement the real clusters, `classes` the simulation, and `pytest_plugin`
+the fixtures. The tools with which Quorate checks itself are in `quorate.verification`.
 """
 
 from importlib import import_module

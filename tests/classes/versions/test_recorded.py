@@ -12,7 +12,7 @@ from quorate.classes.machine import ClassMachine
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import SessionLimits
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.wire.announcement import LEVELS
 
 

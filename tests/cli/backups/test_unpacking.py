@@ -19,9 +19,9 @@ from quorate.replica.state_machine import NewHistory
 from quorate.restore.new_cluster import write_new_cluster
 from quorate.restore.node_data import NodeData
 from quorate.restore.points_in_time import LATEST
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.backup import Backup
 from quorate.storage.store import Store
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 KEY = b'"key":"k","type":"string","value":"v"'
 RDB = b"REDIS0011\xfa"

@@ -12,11 +12,11 @@ from quorate.cli.common.node_options import ConfigError
 from quorate.cli.common.parameters import Size
 from quorate.cli.serve.options import ServeOptions, fitted_server_config, server_config
 from quorate.cli.serve.serve import serve
+from quorate.lab.kv.setups import DEFAULTS
 from quorate.raft.configuration import Member, NodeId
 from quorate.raft.settings import Settings
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.server.ports.listening import UnixSocketSettings
-from quorate.testing.lab.kv.setups import DEFAULTS
 
 MEMBERS = (
     "1=127.0.0.1:8001,127.0.0.1:7001",

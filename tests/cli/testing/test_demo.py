@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.support.running import quorate
 
-from quorate.testing.demo.workload import KeyAppends, WrongAppends, total, verify
+from quorate.verification.demo.workload import KeyAppends, WrongAppends, total, verify
 
 
 @pytest.mark.long

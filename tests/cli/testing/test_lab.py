@@ -11,13 +11,13 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
-from quorate.testing.checker import Kind, Operation
-from quorate.testing.lab.command import lab, print_failure, print_summary, print_verdict
-from quorate.testing.lab.environment.world import Edition
-from quorate.testing.lab.kv.clients import ClientHistory
-from quorate.testing.lab.planned_runs import PlannedRun, Record, run_one_after_another
-from quorate.testing.lab.runner import ClockKind, Judgement, LabOutcome, UnjudgedRun
-from quorate.testing.lab.suite import SCENARIOS, VARIANTS
+from quorate.checker import Kind, Operation
+from quorate.lab.command import lab, print_failure, print_summary, print_verdict
+from quorate.lab.environment.world import Edition
+from quorate.lab.kv.clients import ClientHistory
+from quorate.lab.planned_runs import PlannedRun, Record, run_one_after_another
+from quorate.lab.runner import ClockKind, Judgement, LabOutcome, UnjudgedRun
+from quorate.lab.suite import SCENARIOS, VARIANTS
 
 BACKUP = PlannedRun(
     name="TestBackup2B",

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 from tests.faults.plants import raft_plants
 
-from quorate.testing.swarm.command import swarm
+from quorate.verification.swarm.command import swarm
 
 
 def run_swarm(*arguments):

@@ -8,8 +8,9 @@ import pytest
 from tests.faults.plants import raft_plants
 from tests.support import browser as browsers
 
-from quorate.testing.simulator.cluster import SECOND_US
-from quorate.testing.simulator.recording import (
+from quorate.simulator.cluster import SECOND_US
+from quorate.simulator.page import render
+from quorate.simulator.recording import (
     RecordedCall,
     RecordedFailure,
     RecordedFault,
@@ -18,10 +19,9 @@ from quorate.testing.simulator.recording import (
     RunRecorder,
     ServerSample,
 )
-from quorate.testing.simulator.settings import RunOptions
-from quorate.testing.simulator.violations import InvariantError
-from quorate.testing.simulator.world import World
-from quorate.testing.swarm.page import render
+from quorate.simulator.settings import RunOptions
+from quorate.simulator.violations import InvariantError
+from quorate.verification.swarm.world import World
 
 EMPTY = Recording(
     ended=0,

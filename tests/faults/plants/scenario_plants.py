@@ -13,9 +13,9 @@ from quorate.raft.messages import PreVote, PreVoteAnswer
 from quorate.raft.ready import LogWrite
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
+from quorate.simulator.machines.memory_disk import MemoryFile
 from quorate.storage.errors import DiskFullError
 from quorate.storage.wal import WriteAheadLog
-from quorate.testing.simulator.machines.memory_disk import MemoryFile
 
 # ---------------------------------------------------------------------- elections
 

@@ -13,13 +13,13 @@ from quorate.raft.snapshot import LogStart
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.sessions import SessionTable
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage import restart, segments, wal
 from quorate.storage.recovery import LogContents
 from quorate.storage.snapshot_file import PacedFile
 from quorate.storage.snapshots import Snapshots, named_snapshots
 from quorate.storage.store import Store
 from quorate.storage.wal import WriteAheadLog
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 # ---------------------------------------------------------------------- the state
 

@@ -5,12 +5,12 @@ import contextlib
 import msgspec
 import pytest
 
+from quorate.simulator.machines.memory_disk import MemoryDisk, MemoryFile
 from quorate.storage import frames, identity, recovery, segments, wal
 from quorate.storage.errors import DiskFailedError, DiskFullError
 from quorate.storage.segments import Segment
 from quorate.storage.wal import WriteAheadLog
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk, MemoryFile
-from quorate.testing.torture.faulty_disk import FaultyDisk, FaultyFile
+from quorate.verification.torture.faulty_disk import FaultyDisk, FaultyFile
 
 
 def nothing_synced(patches):

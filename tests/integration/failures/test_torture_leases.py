@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from tests.support.eventually import eventually
 
-from quorate.testing.torture.clients import TransactingClient
+from quorate.verification.torture.clients import TransactingClient
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 

@@ -10,7 +10,7 @@ from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 from tests.support.steady import STEADY_QUORATE
 
-from quorate.testing.torture.faulty_disk import ReportedSpace
+from quorate.verification.torture.faulty_disk import ReportedSpace
 from quorate.wire.resp_client import encode_command
 
 

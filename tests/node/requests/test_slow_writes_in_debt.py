@@ -9,8 +9,9 @@ from tests.node.slow_entries import LONG, SlowCluster, outcomes
 
 from quorate.protocol.overload import OVERLOADED
 from quorate.replica import flow
-from quorate.testing.simulator.cluster import SECOND_US
-from quorate.testing.simulator.throttled_locks import (
+from quorate.simulator.cluster import SECOND_US
+from quorate.simulator.violations import LivenessError
+from quorate.verification.swarm.throttled_locks import (
     ROUTES,
     SLOW_SCRIPT,
     STEP_NS,
@@ -20,7 +21,6 @@ from quorate.testing.simulator.throttled_locks import (
     simulate_throttled_locks,
     slow_cluster,
 )
-from quorate.testing.simulator.violations import LivenessError
 
 pytestmark = pytest.mark.long
 

@@ -26,8 +26,8 @@ from quorate.server.peers import connection as peer_connection
 from quorate.server.peers import links
 from quorate.server.peers.connection import HANDSHAKE_TIMEOUT_S, MAX_UNSENT_BYTES
 from quorate.server.peers.links import FIRST_BACKOFF_S, LONGEST_BACKOFF_S, PeerLinks
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.store import Store
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 from quorate.wire.peer_hello import Hello
 from quorate.wire.peer_link import PeerConnection
 

@@ -18,8 +18,8 @@ from quorate.protocol.addresses import parse_address
 from quorate.runtime.net.local_ports import free_ports
 from quorate.server.disk.log_writer import SLOW_SYNC_S
 from quorate.testing.proxies import ProxyTable
-from quorate.testing.torture.faulty_disk import DiskControl, DiskFaults
-from quorate.testing.torture.server import PROGRAM
+from quorate.verification.torture.faulty_disk import DiskControl, DiskFaults
+from quorate.verification.torture.server import PROGRAM
 from quorate.wire.resp_client import encode_command
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]

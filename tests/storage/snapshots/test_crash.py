@@ -20,10 +20,10 @@ from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.ready import LogWrite
 from quorate.raft.snapshot import LogStart, SnapshotMetadata
+from quorate.simulator.machines.memory_disk import MemoryDisk, StoppedError
 from quorate.storage.frames import HEADER_SIZE
 from quorate.storage.snapshots import SnapshotPart
 from quorate.storage.store import Store
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk, StoppedError
 
 
 class Log(NamedTuple):

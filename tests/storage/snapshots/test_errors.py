@@ -19,11 +19,11 @@ from tests.storage.stores import (
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.ready import LogWrite
 from quorate.raft.snapshot import SnapshotMetadata
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.disk import Disk
 from quorate.storage.errors import DiskFailedError, DiskFullError
 from quorate.storage.snapshots import OWN, RECEIVED, SnapshotPart, Snapshots
 from quorate.storage.store import Store
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 
 def receive_all(store: Store, covered: SnapshotMetadata, data: bytes) -> None:

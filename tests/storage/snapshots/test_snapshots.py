@@ -19,11 +19,11 @@ from tests.support.configurations import configuration_of
 
 from quorate.raft.ready import LogWrite
 from quorate.raft.snapshot import LogStart, SnapshotMetadata
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.disk import File
 from quorate.storage.errors import CorruptionError
 from quorate.storage.snapshot_file import SYNC_BYTES
 from quorate.storage.snapshots import OWN, RECEIVED, SnapshotPart, Snapshots, snapshot_name
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 
 class CountingDisk:

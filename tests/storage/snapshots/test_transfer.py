@@ -15,8 +15,8 @@ from tests.storage.stores import (
 
 from quorate.raft.ready import LogWrite
 from quorate.raft.snapshot import LogStart
+from quorate.simulator.machines.memory_disk import MemoryDisk
 from quorate.storage.snapshots import OWN, RECEIVED, snapshot_name
-from quorate.testing.simulator.machines.memory_disk import MemoryDisk
 
 
 def test_snapshot_is_received_in_pieces(disk):

@@ -21,17 +21,17 @@ from quorate.classes.host import QueryCall
 from quorate.client.core.errors import ClerkError
 from quorate.embedded.link import EventListener, NodeLink
 from quorate.node.local_calls import CallEnding, LocalCall
-from quorate.testing.classes.frozen_copies import shorten
-from quorate.testing.classes.steps import MistakeError, tag
-from quorate.testing.simulator.checks.history import (
+from quorate.simulator.checks.history import (
     History,
     RecordedAppend,
     RecordedOperation,
     RecordedRead,
     Writer,
 )
-from quorate.testing.simulator.machines.scheduler import Scheduler
-from quorate.testing.simulator.violations import HistoryError
+from quorate.simulator.machines.scheduler import Scheduler
+from quorate.simulator.violations import HistoryError
+from quorate.testing.classes.frozen_copies import shorten
+from quorate.testing.classes.steps import MistakeError, tag
 
 _KEY = b"the log"
 _MAX_PAUSE_S = 0.4

@@ -19,15 +19,15 @@ from quorate.embedded.handle import AsyncNodeHandle, ClassCalls
 from quorate.embedded.link import NodeLink
 from quorate.node.node import Node
 from quorate.node.service import Service
+from quorate.simulator.checks.history import Writer
+from quorate.simulator.cluster import SimulatedCluster
+from quorate.simulator.machines.server import SimulatedServer
 from quorate.testing.classes.calls import CLIENT_ROUND, CallLog, ClientRound, RecordingLink
 from quorate.testing.classes.inspector import Inspector
 from quorate.testing.classes.local_inputs import is_users_file
 from quorate.testing.classes.steps import MistakeError
 from quorate.testing.classes.subject import ClientFunction, describe_error
 from quorate.testing.classes.virtual_loop import VirtualLoop
-from quorate.testing.simulator.checks.history import Writer
-from quorate.testing.simulator.cluster import SimulatedCluster
-from quorate.testing.simulator.machines.server import SimulatedServer
 
 _MAX_RESTART_PAUSE_S = 0.1
 

@@ -22,6 +22,7 @@ from quorate.embedded.services import ServedClass, class_service
 from quorate.node.service import Service
 from quorate.replica.failures import GUIDE
 from quorate.replica.state_machine import Place
+from quorate.simulator.machines.scheduler import Scheduler
 from quorate.testing.classes.calls import CallLog, PlacedQuery
 from quorate.testing.classes.frozen_copies import FrozenCopy, find_difference, freeze, shorten
 from quorate.testing.classes.local_inputs import LocalInput, watch_local_inputs
@@ -34,7 +35,6 @@ from quorate.testing.classes.steps import (
     digest_of,
 )
 from quorate.testing.classes.subject import SimulationSubject, describe_error, describe_failed_check
-from quorate.testing.simulator.machines.scheduler import Scheduler
 
 _UNWATCHED = contextlib.nullcontext()
 _MAX_STATE_SHOWN = 400

@@ -17,14 +17,14 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from quorate.classes.replicated import Replicated
+from quorate.simulator.cluster import SECOND_US
+from quorate.simulator.page import render
 from quorate.testing.classes.calls import client_of
 from quorate.testing.classes.clients import SimulatedNode
 from quorate.testing.classes.other_processes import OtherProcesses
 from quorate.testing.classes.steps import ExecutedStep, MistakeError
 from quorate.testing.classes.subject import ProgramRelease, SimulationSubject
 from quorate.testing.classes.world import ClassWorld
-from quorate.testing.simulator.cluster import SECOND_US
-from quorate.testing.swarm.page import render
 
 ClassT = TypeVar("ClassT", bound=Replicated)
 

@@ -18,9 +18,9 @@ from quorate.classes.host import ClassHost
 from quorate.classes.machine import ClassMachine
 from quorate.classes.replicated import Replicated
 from quorate.replica.state_machine import Place, SnapshotRefusedError
+from quorate.simulator.checks.history import RecordedAppend
+from quorate.simulator.violations import HistoryError
 from quorate.testing.classes.frozen_copies import FrozenCopy
-from quorate.testing.simulator.checks.history import RecordedAppend
-from quorate.testing.simulator.violations import HistoryError
 
 _TAG = b"\xc1"
 _NUMBER_BYTES = 4

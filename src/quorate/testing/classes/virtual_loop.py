@@ -14,9 +14,9 @@ from functools import partial
 from itertools import count
 from typing import Any, NoReturn
 
-from quorate.testing.simulator.cluster import SECOND_US
-from quorate.testing.simulator.machines.process import Process
-from quorate.testing.simulator.machines.scheduler import Scheduler
+from quorate.simulator.cluster import SECOND_US
+from quorate.simulator.machines.process import Process
+from quorate.simulator.machines.scheduler import Scheduler
 
 MAX_CALLBACKS_AT_ONCE = 100_000
 """The limit on callbacks in one virtual instant.

@@ -19,6 +19,22 @@ from quorate.node.limits import NodeLimits
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry
 from quorate.replica.settings import SessionLimits
+from quorate.simulator.checks.healing import describe_down, describe_lag
+from quorate.simulator.checks.history import RecordedOperation
+from quorate.simulator.cluster import SECOND_US
+from quorate.simulator.faults.operator import Operator
+from quorate.simulator.faults.schedule import Faults
+from quorate.simulator.machines.server import Hardware, SimulatedServer
+from quorate.simulator.recording import RunRecorder
+from quorate.simulator.run_loop import RunLoop
+from quorate.simulator.settings import (
+    RATES_FOR_EXPIRY,
+    RunOptions,
+    ServerSettings,
+    draw_network_faults,
+    draw_server_settings,
+    fork,
+)
 from quorate.testing.classes.calls import CallLog, client_of
 from quorate.testing.classes.clients import (
     Installation,
@@ -33,22 +49,6 @@ from quorate.testing.classes.subject import (
     SimulationSubject,
     describe_error,
     describe_failed_check,
-)
-from quorate.testing.simulator.checks.healing import describe_down, describe_lag
-from quorate.testing.simulator.checks.history import RecordedOperation
-from quorate.testing.simulator.cluster import SECOND_US
-from quorate.testing.simulator.faults.operator import Operator
-from quorate.testing.simulator.faults.schedule import Faults
-from quorate.testing.simulator.machines.server import Hardware, SimulatedServer
-from quorate.testing.simulator.recording import RunRecorder
-from quorate.testing.simulator.run_loop import RunLoop
-from quorate.testing.simulator.settings import (
-    RATES_FOR_EXPIRY,
-    RunOptions,
-    ServerSettings,
-    draw_network_faults,
-    draw_server_settings,
-    fork,
 )
 
 _TEMPO = 6

@@ -1,0 +1,1 @@
+"""Fault injection for simulated runs, including membership changes."""

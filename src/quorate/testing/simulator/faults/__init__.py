@@ -1,1 +1,0 @@
-"""Fault injection for simulated runs, including upgrades and membership changes."""
