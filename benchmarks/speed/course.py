@@ -1,6 +1,6 @@
 """Counts the operations of the course's lab 3 tests in real time, beside the handout's sample.
 
-    python -m benchmarks.course [TEST...]
+    python -m benchmarks.speed.course [TEST...]
 
 The tests run as in `quorate lab handout --clock real`, and their histories are checked. All of them
 take a little over six minutes.

@@ -3,8 +3,7 @@
 import pytest
 from msgspec.structs import replace
 from tests.cli import fake_servers
-from tests.node.memory_cluster import SECOND
-from tests.node.memory_cluster import Cluster as Nodes
+from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.admin.errors import CommandFailure
 from quorate.admin.survey import NoStatus, Survey
@@ -16,7 +15,7 @@ RELEASE = Release("9.0.0", Levels(1, 6), "compiled")
 SNAPSHOT = SnapshotProgress(90, 0, 1000, to=3)
 
 
-class Cluster:
+class SurveyedCluster:
     """The statuses of a healthy cluster under writes, which a test changes. Node 1 leads.
 
     The leader has entry 100 at the earlier survey and 150 at the later one, when its followers
@@ -63,7 +62,7 @@ class Cluster:
     ],
 )
 def test_steps_under_steady_writes(latest_levels, level, step, node):
-    verdict = Cluster(latest_levels, level=level).judge()
+    verdict = SurveyedCluster(latest_levels, level=level).judge()
     assert (verdict.is_safe, verdict.step, verdict.node) == (True, step, node)
 
 
@@ -71,7 +70,7 @@ DRAFT = Release("9.0.0", Levels(1, 7, draft=2), "compiled")
 
 
 def with_drafts(offered, *, level, drafts=(2, 2, 2)):
-    cluster = Cluster(offered, level=level)
+    cluster = SurveyedCluster(offered, level=level)
     for node, draft in enumerate(drafts, start=1):
         cluster.change(node, draft_level=7 if draft else 0, draft=draft)
     return cluster
@@ -109,7 +108,7 @@ def test_the_data_of_another_draft_cannot_be_opened(node, draft, rules):
 
 
 def test_versions_of_one_level_are_compared_as_numbers():
-    cluster = Cluster((6, 6, 6), level=6)
+    cluster = SurveyedCluster((6, 6, 6), level=6)
     for node, version in enumerate(["0.10.0", "0.10.0", "0.9.1"], start=1):
         cluster.change(node, version=version)
     verdict = cluster.judge(release=Release("0.10.0", RELEASE.levels, "compiled"))
@@ -131,7 +130,7 @@ def test_versions_of_one_level_are_compared_as_numbers():
     ],
 )
 def test_only_the_voter_in_trouble_may_stop(own, at_leader, state):
-    cluster = Cluster()
+    cluster = SurveyedCluster()
     cluster.change(3, **own)
     cluster.change_member(3, **at_leader)
     for other in (1, 2):
@@ -149,7 +148,7 @@ def finding(name, **effects):
 
 
 def test_a_node_that_might_not_start_again_is_not_stopped():
-    cluster = Cluster()
+    cluster = SurveyedCluster()
     cluster.change(3, findings=(finding("odd-file", prevents_restart=True),))
     line = "warning: node 3: it is odd: look [odd-file]"
     assert cluster.judge(3).obstacles == [line]
@@ -157,7 +156,7 @@ def test_a_node_that_might_not_start_again_is_not_stopped():
 
 
 def test_no_other_node_is_stopped_beside_an_unreliable_one():
-    cluster, name = Cluster(), "odd-disk"
+    cluster, name = SurveyedCluster(), "odd-disk"
     cluster.change(3, findings=(finding(name, prevents_failover=True),))
     for other in (1, 2):
         (obstacle,) = cluster.judge(other).obstacles
@@ -167,14 +166,14 @@ def test_no_other_node_is_stopped_beside_an_unreliable_one():
 
 
 def test_the_voter_in_trouble_comes_first():
-    cluster = Cluster()
+    cluster = SurveyedCluster()
     cluster.change_member(3, match_index=0)
     assert (cluster.judge().is_safe, cluster.judge().node) == (True, 3)
 
 
 @pytest.mark.parametrize("voters", [3, 5])
 def test_a_voter_that_has_not_come_back_stops_the_upgrade(voters):
-    cluster = Cluster([1] * voters)
+    cluster = SurveyedCluster([1] * voters)
     del cluster.statuses[2]  # the leader has not noticed yet
     verdict = cluster.judge()
     assert not verdict.is_safe
@@ -194,7 +193,7 @@ def test_a_voter_that_has_not_come_back_stops_the_upgrade(voters):
 )
 @pytest.mark.parametrize("latest", [1, 6])
 def test_a_busy_leader_allows_no_step(changes, obstacle, latest):
-    cluster = Cluster([latest] * 3)
+    cluster = SurveyedCluster([latest] * 3)
     cluster.change(1, **changes)
     for node in (None, 1, 2, 3):
         verdict = cluster.judge(node)
@@ -203,14 +202,14 @@ def test_a_busy_leader_allows_no_step(changes, obstacle, latest):
 
 
 def test_the_leader_stays_while_the_others_could_not_elect_one():
-    cluster = Cluster()
+    cluster = SurveyedCluster()
     cluster.change(2, links=(LinkStatus(3, is_up=False, is_refused=False, trouble="no route"),))
     assert cluster.judge(1).obstacles == ["node 2 cannot reach node 3 for an election: no route"]
     assert cluster.judge(2).is_safe
 
 
 def test_a_learner_is_needed_only_for_the_level():
-    cluster = Cluster((6, 6, 6, 1))
+    cluster = SurveyedCluster((6, 6, 6, 1))
     cluster.change_member(4, votes=False)
     assert cluster.judge().node == 4
     del cluster.statuses[4]
@@ -223,14 +222,14 @@ def test_a_learner_is_needed_only_for_the_level():
 
 
 def test_the_level_waits_until_the_leader_has_heard_all():
-    cluster = Cluster((6, 6, 6))
+    cluster = SurveyedCluster((6, 6, 6))
     cluster.change_member(2, latest_level=1)
     assert cluster.judge().obstacles == ["the leader has not heard yet which level node 2 knows"]
 
 
 @pytest.mark.parametrize("voters", [1, 2, 3])
 def test_small_clusters_are_told_about_the_pause(voters):
-    verdict = Cluster([1] * voters).judge()
+    verdict = SurveyedCluster([1] * voters).judge()
     assert verdict.is_safe
     assert any("the cluster pauses until" in note for note in verdict.notes) == (voters < 3)
 
@@ -238,14 +237,14 @@ def test_small_clusters_are_told_about_the_pause(voters):
 @pytest.mark.parametrize("node", [None, 2])
 @pytest.mark.parametrize("levels", [Levels(1, 2), Levels(4, 9)])
 def test_a_release_that_cannot_open_the_data(node, levels):
-    verdict = Cluster((3, 3, 3), level=3).judge(node, Release("9.0.0", levels, "compiled"))
+    verdict = SurveyedCluster((3, 3, 3), level=3).judge(node, Release("9.0.0", levels, "compiled"))
     assert (verdict.is_safe, verdict.step) == (False, "other-release")
     assert "cannot open the data of a cluster of level 3" in verdict.obstacles[0]
 
 
 @pytest.mark.parametrize("node", [None, 2, 3])
 def test_a_node_that_is_too_old_stops_the_upgrade(node):
-    cluster = Cluster()
+    cluster = SurveyedCluster()
     cluster.change(3, version=OLDEST_PEER_RELEASE)
     assert cluster.judge(node).is_safe
     cluster.change(3, version="0.6.0")
@@ -256,14 +255,14 @@ def test_a_node_that_is_too_old_stops_the_upgrade(node):
 
 
 def test_no_step_back_is_advised_but_it_can_be_asked_for():
-    cluster = Cluster((6, 7, 6), level=6)
+    cluster = SurveyedCluster((6, 7, 6), level=6)
     assert cluster.judge().obstacles[0].startswith("node 2 has a later release")
     assert cluster.judge(2).is_safe
 
 
 def test_a_node_that_is_no_member():
     with pytest.raises(CommandFailure, match="there is no member 4: give --node one of 1, 2, 3"):
-        Cluster().judge(4)
+        SurveyedCluster().judge(4)
 
 
 def test_no_node_answers():
@@ -273,7 +272,7 @@ def test_no_node_answers():
 
 def test_a_leader_whose_disk_has_stalled_needs_both_followers():
     """Such a leader goes on committing with its followers, and the check let one of them stop."""
-    nodes = Nodes()
+    nodes = Cluster()
     leader = nodes.run_until_led()
     nodes.run(SECOND)
     follower = nodes.followers[0]
@@ -301,7 +300,7 @@ def test_a_leader_whose_disk_has_stalled_needs_both_followers():
 @pytest.mark.parametrize("old", ["compiled", "interpreted"])
 @pytest.mark.parametrize("new", ["compiled", "interpreted"])
 def test_only_the_loss_of_a_compiled_core_is_warned_of(old, new):
-    cluster, release = Cluster(), RELEASE._replace(build=new)
+    cluster, release = SurveyedCluster(), RELEASE._replace(build=new)
     cluster.change(2, build=old)
     verdict = cluster.judge(release=release)
     assert (verdict.is_safe, verdict.node) == (True, 2)

@@ -7,7 +7,7 @@ import socket
 
 import pytest
 from tests.archive.stores.s3_server import bucket, minio, set_variables, variables_for
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 from tests.support.eventually import eventually
 from tests.support.fixtures import start_cluster
 from tests.support.running import error_of, quorate
@@ -170,11 +170,11 @@ def test_archive_that_was_deleted_is_begun_again(start_cluster, tmp_path):
 def test_new_cluster_with_the_old_id_leaves_the_archive_alone(tmp_path):
     folder = tmp_path / "archive"
     options = (*SMALL_LOG, f"--archive={folder}", "--initialize=same")
-    with Cluster(tmp_path / "old", nodes=1, serve_options=options) as cluster:
+    with ProcessCluster(tmp_path / "old", nodes=1, serve_options=options) as cluster:
         cluster.start()
         wait_until_archived(cluster, write(cluster, 3)[0])
     files = sorted(folder.rglob("*"))
-    with Cluster(tmp_path / "new", nodes=1, serve_options=options) as cluster:
+    with ProcessCluster(tmp_path / "new", nodes=1, serve_options=options) as cluster:
         cluster.start()
         write(cluster)
         trouble = eventually(lambda: cluster.status(1).archive.trouble, "the node refuses")
@@ -198,7 +198,7 @@ def test_node_on_an_old_copy_of_its_data_leaves_the_archive_alone(tmp_path):
     """Its entries were appended to those of the other history, and a restore mixed the two."""
     folder, copy = tmp_path / "archive", tmp_path / "copy"
     options = (*SMALL_LOG, f"--archive={folder}")
-    with Cluster(tmp_path / "cluster", nodes=1, serve_options=options) as cluster:
+    with ProcessCluster(tmp_path / "cluster", nodes=1, serve_options=options) as cluster:
         cluster.start()
         write(cluster, 2)
         with cluster.paused(1):

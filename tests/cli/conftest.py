@@ -1,13 +1,13 @@
 import pytest
 from tests.support import in_process
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     """Three nodes that serve, for the tests of a file."""
     directory = tmp_path_factory.mktemp("cluster")
-    with Cluster(directory, serve_options=("--command-timeout-s", "60")) as cluster:
+    with ProcessCluster(directory, serve_options=("--command-timeout-s", "60")) as cluster:
         cluster.start()
         cluster.wait_until_caught_up()
         yield cluster.local

@@ -10,7 +10,7 @@ import sys
 
 import pytest
 import uvloop
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 from tests.support.eventually import eventually
 
 import quorate.asyncio
@@ -28,7 +28,7 @@ def sessions(cluster):
 
 @pytest.fixture
 def cluster(tmp_path):
-    with Cluster(tmp_path / "cluster", nodes=1) as cluster:
+    with ProcessCluster(tmp_path / "cluster", nodes=1) as cluster:
         cluster.start()
         yield cluster
 

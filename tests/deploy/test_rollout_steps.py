@@ -19,7 +19,7 @@ def pod_spec(state):
     return {"spec": {"containers": [{"name": "quorate", **command}]}}
 
 
-class Cluster:
+class DescribedPods:
     """Holds pods that are described in words, and records what is done to them."""
 
     namespace = "shop"
@@ -78,22 +78,22 @@ class Cluster:
     ],
 )
 def test_next_step(pods, actions):
-    cluster = Cluster(pods)
+    cluster = DescribedPods(pods)
     assert cluster.step() is not None
     assert ", ".join(cluster.actions) == actions
 
 
 def test_finishes_only_when_the_change_is_processed_and_no_pod_is_stopping():
-    cluster = Cluster("new, new, new")
+    cluster = DescribedPods("new, new, new")
     assert cluster.step() is None
     cluster.generation += 1
-    for each in (cluster, Cluster("new, new stopping, new")):
+    for each in (cluster, DescribedPods("new, new stopping, new")):
         with pytest.raises(SCRIPT["RequestError"]):
             each.step()
 
 
 def test_failed_check_evicts_nothing():
-    cluster = Cluster("old, old, old")
+    cluster = DescribedPods("old, old, old")
     cluster.check = lambda: 1
     with pytest.raises(SystemExit, match="1"):
         cluster.step()
@@ -101,14 +101,14 @@ def test_failed_check_evicts_nothing():
 
 
 def test_pod_that_was_replaced_during_the_check_stays():
-    cluster = Cluster("old, new, new")
+    cluster = DescribedPods("old, new, new")
     cluster.check = cluster.pods.reverse
     cluster.step()
     assert cluster.actions == ["check 1 in 1"]
 
 
 def test_only_crashes_during_the_rollout_fail_it():
-    cluster = Cluster("new crashing, old, old")
+    cluster = DescribedPods("new crashing, old, old")
     cluster.step()
     cluster.restarts += SCRIPT["MAX_CRASHES"]
     with pytest.raises(SystemExit, match="quorate-1 keeps crashing"):
@@ -116,7 +116,7 @@ def test_only_crashes_during_the_rollout_fail_it():
 
 
 def test_maintenance_is_never_rolled_out():
-    cluster = Cluster("old, old, old")
+    cluster = DescribedPods("old, old, old")
     cluster.template = "asleep"
     with pytest.raises(SystemExit, match="maintenance"):
         cluster.step()

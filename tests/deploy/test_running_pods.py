@@ -52,7 +52,7 @@ while True:
 """
 
 
-class Cluster(Terminal):
+class KubernetesTerminal(Terminal):
     """The terminal of a cluster with five machines, and one more for the application."""
 
     def __init__(self, home, switch, stack):
@@ -191,7 +191,7 @@ def machine(name):
 @pytest.fixture
 def cluster(tmp_path, new_network):
     with contextlib.ExitStack() as stack:
-        cluster = Cluster(tmp_path, new_network(0).switch, stack)
+        cluster = KubernetesTerminal(tmp_path, new_network(0).switch, stack)
         yield cluster
     print(f"The logs are in {cluster.directory}: *.log and pods/*/log")
 

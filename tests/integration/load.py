@@ -97,7 +97,7 @@ def _check_order(value):
 
 
 def check_each_node(cluster, ledger, keys):
-    """Checks the values of these keys on every node of a `Cluster`."""
+    """Checks the values of these keys on every node of a `ProcessCluster`."""
     cluster.wait_until_caught_up()
     for node in cluster.nodes:
         with cluster.connect(node) as client:

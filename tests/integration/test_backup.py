@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from tests.cli.relay import relay
 from tests.storage.backups import state_in, values_in
-from tests.support.cluster import Cluster, Connection, SteadyCluster
+from tests.support.cluster import Connection, ProcessCluster, SteadyCluster
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 from tests.support.running import error_of, quorate
@@ -99,7 +99,7 @@ def test_every_node_gives_a_constant_sum_and_every_earlier_write(tmp_path):
 
 
 def test_followers_first_then_a_node_dies_then_the_majority(tmp_path):
-    with Cluster(tmp_path / "cluster") as cluster:
+    with ProcessCluster(tmp_path / "cluster") as cluster:
         cluster.start()
         with Clerk(cluster.servers) as clerk:
             for key, value in LARGE.items():

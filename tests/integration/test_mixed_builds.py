@@ -3,7 +3,7 @@
 from bisect import bisect_left
 
 import pytest
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 
 from quorate.kv.lua.native.loading import HAS_NATIVE, REASON_FOR_NO_NATIVE
 from quorate.kv.work import TOO_MUCH_WORK
@@ -25,7 +25,7 @@ for _ = 1, tonumber(ARGV[1]) do end
 
 @pytest.mark.skipif(not HAS_NATIVE, reason=f"needs the C: {REASON_FOR_NO_NATIVE}")
 def test_nodes_agree_on_a_script_exactly_at_its_limit(tmp_path, monkeypatch):
-    with Cluster(tmp_path) as cluster:
+    with ProcessCluster(tmp_path) as cluster:
         cluster.local.start_node(1)
         monkeypatch.setenv("QUORATE_COMPILE", "0")
         cluster.start()

@@ -10,7 +10,7 @@ from quorate.lab.raft.server import ApplyCommand, RaftServer
 from quorate.lab.suite import PRODUCTION
 
 
-class Cluster:
+class ConnectedServers:
     """Servers that are all connected."""
 
     def __init__(self, world, servers):
@@ -47,12 +47,12 @@ class Cluster:
 
 @pytest.fixture
 def one_server(world):
-    return Cluster(world, 1)
+    return ConnectedServers(world, 1)
 
 
 @pytest.fixture
 def cluster(world):
-    return Cluster(world, 3)
+    return ConnectedServers(world, 3)
 
 
 def test_new_server_accepts_nothing(cluster):

@@ -1,13 +1,13 @@
 import pytest
 from tests.migration.sources import Client, running_source
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 
 
 @pytest.fixture(scope="module")
 def one_node(request, tmp_path_factory):
     directory = tmp_path_factory.mktemp("shared") / "cluster"
     options = getattr(request.module, "SERVE_OPTIONS", ())
-    with Cluster(directory, nodes=1, serve_options=options) as cluster:
+    with ProcessCluster(directory, nodes=1, serve_options=options) as cluster:
         cluster.start()
         yield cluster
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from tests.migration.live.test_shards import redis_cluster
 from tests.migration.sources import KINDS, Client, Import, before_each, relay, running_source
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 from tests.support.eventually import eventually
 from tests.support.in_process import quorate_text
 
@@ -145,7 +145,7 @@ def test_recommended_node_has_room_for_a_backlog_that_is_gone(source, tmp_path):
     assert "--memory" not in output
     assert "options:" not in output
     assert "started less than a day ago" in output
-    with Cluster(tmp_path / "c", nodes=1, serve_options=recommended(output)) as cluster:
+    with ProcessCluster(tmp_path / "c", nodes=1, serve_options=recommended(output)) as cluster:
         cluster.start()
         assert re.search(r"ok: .* 0% of .* [67]\d% at the", check(source.url, target=cluster))
         with Client(cluster.address(1)) as client:
@@ -155,7 +155,7 @@ def test_recommended_node_has_room_for_a_backlog_that_is_gone(source, tmp_path):
 
 def test_cluster_that_is_too_small_for_the_peak_is_a_problem(source, tmp_path):
     drain_backlog(source, 40)
-    with Cluster(tmp_path / "c", nodes=1, serve_options=("--memory", "160MiB")) as cluster:
+    with ProcessCluster(tmp_path / "c", nodes=1, serve_options=("--memory", "160MiB")) as cluster:
         cluster.start()
         output = check(source.url, target=cluster, status=1)
     assert "problem: the data fits the cluster's maxmemory of 22 MiB now, but not at" in output
@@ -235,7 +235,9 @@ def test_recommended_node_accepts_what_the_source_contains(source, tmp_path, cas
     commands = [[b"v" * w if isinstance(w, int) else w for w in c] for c in LARGE_WRITES[case]]
     for command in commands[:-1]:
         source.must(*command)
-    with Cluster(tmp_path / "c", nodes=1, serve_options=recommended(check(source.url))) as cluster:
+    with ProcessCluster(
+        tmp_path / "c", nodes=1, serve_options=recommended(check(source.url))
+    ) as cluster:
         cluster.start()
         check(source.url, target=cluster)
         with Import(source.url, cluster.servers, "--switch") as running:
@@ -259,7 +261,7 @@ def test_compressed_element_is_found_outside_the_sample(source):
 def test_every_node_is_checked_for_the_limits_of_its_memory(source, tmp_path):
     options = ("--memory", "160MiB", "--max-value-bytes", "8MiB")
     source.must("XADD", "x", "*", *["f", b"v" * 6 * MIB] * 4)
-    with Cluster(tmp_path / "c", serve_options=options) as cluster:
+    with ProcessCluster(tmp_path / "c", serve_options=options) as cluster:
         cluster.start()
         leader, (follower, stopped) = cluster.leader(), cluster.followers()
         cluster.kill(stopped)

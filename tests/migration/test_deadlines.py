@@ -7,7 +7,7 @@ import contextlib
 
 import pytest
 from tests.migration.sources import Client, Import, shifted_clock
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 from tests.support.eventually import eventually
 from tests.support.in_process import quorate
 from tests.support.running import error_of
@@ -88,7 +88,7 @@ def test_key_that_expired_while_the_import_stood_still_is_stale(target, new_writ
 def test_cluster_whose_date_is_ahead(source, tmp_path):
     source.must("SET", "session", 1, "EX", 3600)
     dump = source.save()
-    with Cluster(tmp_path / "cluster", nodes=1) as cluster:
+    with ProcessCluster(tmp_path / "cluster", nodes=1) as cluster:
         servers = ("--servers", cluster.servers[0])
         with pytest.MonkeyPatch.context() as patch:
             for name, value in shifted_clock("+1d").items():

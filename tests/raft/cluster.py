@@ -508,7 +508,7 @@ class Packet(msgspec.Struct, frozen=True):
     message: PeerMessage
 
 
-class Cluster:
+class RaftCluster:
     """Several servers and the messages between them.
 
     Every server has a clock of its own; all go at the same speed.

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import msgspec
 import pytest
-from tests.raft.cluster import Cluster, Server, durable_state
+from tests.raft.cluster import RaftCluster, Server, durable_state
 
 from quorate.raft.configuration import NodeId
 from quorate.raft.entry import ENTRY_HEADER_BYTES, Entry, EntryKind
@@ -205,7 +205,7 @@ def test_returning_server_disturbs_nobody():
     """§9.6: the problem was that a partitioned server's "larger term number will propagate to the
     rest of the cluster".
     """
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     cluster.elect(1)
     cluster.isolate(3)
     cluster.run(10 * TIMEOUT)
@@ -221,7 +221,7 @@ def test_server_with_higher_term_rejoins():
     term, so that the leader steps down once.
     """
     disks = {3: durable_state(term=9, voted_for=3)}
-    cluster = Cluster(3, settings=PRODUCTION, disks=disks)
+    cluster = RaftCluster(3, settings=PRODUCTION, disks=disks)
     cluster.isolate(3)
     cluster.elect(1)
     cluster.run(TIMEOUT)
@@ -254,7 +254,7 @@ def test_pre_votes_between_terms(
         1: durable_state(term=one[0], log=one[1]),
         2: durable_state(term=two[0], log=two[1]),
     }
-    cluster = Cluster(3, settings=PRODUCTION, disks=disks, seed=seed)
+    cluster = RaftCluster(3, settings=PRODUCTION, disks=disks, seed=seed)
     cluster.crash(3)
     cluster.run(20 * TIMEOUT)
     assert cluster[leader].raft.is_leader
@@ -293,7 +293,7 @@ def test_a_majority_is_enough_to_go_on():
 
 def test_deaf_leader_steps_down():
     """An asymmetric partition: the leader's messages keep the others from standing."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     cluster.elect(1)
     cluster.cut |= {(2, 1), (3, 1)}
     cluster.run(5 * TIMEOUT)
@@ -570,7 +570,7 @@ def test_follower_requests_read_index():
     """§6.4: a follower "could issue a request to the leader that just asked for a current
     readIndex (the leader would execute steps 1-3 above)".
     """
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     cluster.elect(1)
     cluster.propose(1)
     cluster.deliver()
@@ -841,7 +841,7 @@ def test_requests_in_any_order():
     """§10.2.2: "The AppendEntries consistency check guarantees that pipelining is safe; in fact,
     the leader can safely send entries in any order."
     """
-    cluster = Cluster(3, settings=SMALL)
+    cluster = RaftCluster(3, settings=SMALL)
     cluster.elect(1)
     for _ in range(3):
         cluster.propose(1)
@@ -882,7 +882,7 @@ def test_late_refusal_is_ignored():
 
 def test_slow_follower_delays_nobody():
     """Each follower has a window of its own."""
-    cluster = Cluster(3, settings=SMALL)
+    cluster = RaftCluster(3, settings=SMALL)
     cluster.elect(1)
     for _ in range(20):
         cluster.propose(1)
@@ -932,7 +932,7 @@ def test_followers_may_commit_first():
 
 def test_committed_entry_survives_leader_crash():
     """§10.2.1: "this is still safe"."""
-    cluster = Cluster(3, settings=PRODUCTION, slow_disks=True)
+    cluster = RaftCluster(3, settings=PRODUCTION, slow_disks=True)
     cluster.advance(TIMEOUT)
     cluster.time_out(1)
     for _ in range(6):
@@ -1149,7 +1149,7 @@ def test_no_other_news_of_a_link_does(
 
 def test_failed_link_alone_deposes_nobody():
     """The other servers still hear the leader, and refuse their pre-votes."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     cluster.elect(1)
     cluster[2].raft.link_changed(NodeId(1), up=False, now=cluster[2].now)
     cluster.run(5 * TIMEOUT)
@@ -1160,7 +1160,7 @@ def test_failed_link_alone_deposes_nobody():
 
 def test_leader_death_with_all_links():
     """The next leader is elected well within the election timeout."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     cluster.elect(1)
     cluster.crash(1)
     for node in (2, 3):
@@ -1211,7 +1211,7 @@ def test_cluster_time_continues_from_snapshot():
 
 def test_cluster_time_never_goes_back():
     """It does not depend on the servers' own clocks, which differ here."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     for node in (1, 2, 3, 1):
         cluster.elect(node)
         cluster.propose(node)
@@ -1233,7 +1233,7 @@ def test_cluster_time_never_goes_back():
 
 def test_forwarded_proposal_is_answered():
     """Servers never talk past Raft: a proposal of a follower's client goes to the leader."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     cluster.elect(1)
     cluster.run(HEARTBEAT)
     assert cluster[3].raft.forward(8, b"please", cluster[3].now)
@@ -1380,7 +1380,7 @@ def test_leader_without_snapshot_leads():
         2: durable_state(log=(1,) * 11),
         3: durable_state(log=(1,) * 4),
     }
-    cluster = Cluster(3, settings=PRODUCTION, disks=disks)
+    cluster = RaftCluster(3, settings=PRODUCTION, disks=disks)
     cluster.elect(1)
     cluster.run(10 * TIMEOUT)
     assert cluster[1].raft.is_leader
@@ -1392,7 +1392,7 @@ def test_leader_without_snapshot_leads():
 
 def test_one_follower_is_enough():
     """A half-open link: server 3 hears nothing and its questions change nothing."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     cluster.elect(1)
 
     def to_three(packet):

@@ -1,7 +1,7 @@
 """A server that handles a large entry is busy for a while. No election should follow from it."""
 
 import pytest
-from tests.raft.cluster import Cluster
+from tests.raft.cluster import RaftCluster
 
 from quorate.raft.settings import Settings
 
@@ -13,7 +13,7 @@ LARGE = bytes(64 * SECOND)
 
 @pytest.fixture
 def cluster():
-    cluster = Cluster(settings=Settings())
+    cluster = RaftCluster(settings=Settings())
     cluster.elect(1)
     return cluster
 

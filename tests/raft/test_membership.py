@@ -8,7 +8,7 @@ from __future__ import annotations
 import random
 
 import pytest
-from tests.raft.cluster import Cluster, Server, durable_state
+from tests.raft.cluster import RaftCluster, Server, durable_state
 
 from quorate.raft.configuration import (
     ChangeRefusal,
@@ -67,7 +67,7 @@ def hand_over(cluster, node, *, to):
 
 def test_learner_becomes_voter():
     """ "The new server joins as a non-voting member", and the leader itself makes it a voter."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     for _ in range(20):
         cluster.propose(1)
@@ -83,7 +83,7 @@ def test_learner_becomes_voter():
 
 def test_learner_without_promotion():
     """A learner does not count: without a majority of the voters nothing is committed."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.add(4)
     cluster.change(1, configuration.with_learner(Member(NodeId(4)), promote=False))
@@ -98,7 +98,7 @@ def test_learner_without_promotion():
 
 
 def test_removal_changes_the_majority():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.isolate(3)
     cluster.change(1, configuration.without(NodeId(3)))
@@ -113,7 +113,7 @@ def test_removal_changes_the_majority():
 
 def test_removed_server_disturbs_nobody():
     """It does not know that it was removed, and asks for votes again and again (§4.2.3)."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.change(1, configuration.without(NodeId(3)))
     cluster.run(20 * TIMEOUT)
@@ -123,7 +123,7 @@ def test_removed_server_disturbs_nobody():
 
 def test_removed_leader_leads_until_committed():
     """ "it replicates log entries but does not count itself in majorities" (§4.2.2)."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     entry = cluster.change(1, configuration.without(NodeId(1)))
     assert isinstance(entry, Entry)
@@ -142,7 +142,7 @@ def test_removed_leader_leads_until_committed():
 
 def test_reading_learner_confirms_nothing():
     """A learner's vote does not count, so a new leader may have been elected without it."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.add(4)
     cluster.change(1, configuration.with_learner(Member(NodeId(4)), promote=False))
@@ -155,7 +155,7 @@ def test_reading_learner_confirms_nothing():
 
 def test_removed_leader_reads_need_majority():
     """It asks two followers, because it does not count itself. One follower is not enough."""
-    cluster = Cluster(4, settings=PRODUCTION)
+    cluster = RaftCluster(4, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.change(1, configuration.without(NodeId(1)))
     cluster.deliver(lambda packet: 2 in (packet.sender, packet.to))
@@ -171,7 +171,7 @@ def test_removed_leader_reads_need_majority():
 
 def test_removed_server_may_have_to_lead():
     """Only this server has the entry that removes it, so no other server can win (§4.2.2)."""
-    cluster = Cluster(2, settings=PRODUCTION)
+    cluster = RaftCluster(2, settings=PRODUCTION)
     configuration = lead(cluster)
     entry = cluster.change(1, configuration.without(NodeId(1)))
     assert isinstance(entry, Entry)
@@ -193,7 +193,7 @@ def test_joined_and_removed_server_may_lead():
     If it relied on that, it would never stand for election. Server 1 has the shorter log, so it
     would wait for that vote for ever.
     """
-    cluster = Cluster(1, settings=PRODUCTION)
+    cluster = RaftCluster(1, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.add(2)
     cluster.change(1, configuration.with_learner(Member(NodeId(2)), promote=True))
@@ -217,7 +217,7 @@ def test_joined_and_removed_server_may_lead():
 
 
 def test_removed_server_stands_until_committed():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.isolate(1)
     cluster.change(1, configuration.without(NodeId(1)))
@@ -238,7 +238,7 @@ def test_removed_server_stands_until_committed():
 
 def test_one_server_to_two_and_back():
     """The first server removes itself, and the second one continues alone."""
-    cluster = Cluster(1, settings=PRODUCTION)
+    cluster = RaftCluster(1, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.propose(1, b"kept")
     cluster.add(2)
@@ -266,7 +266,7 @@ def test_one_server_to_two_and_back():
 
 def test_one_change_at_a_time():
     """ "must not start a new change until the previous one is committed"."""
-    cluster = Cluster(5, settings=PRODUCTION)
+    cluster = RaftCluster(5, settings=PRODUCTION)
     configuration = lead(cluster)
     new = configuration.without(NodeId(5))
     assert isinstance(cluster.change(1, new), Entry)
@@ -276,7 +276,7 @@ def test_one_change_at_a_time():
 
 
 def test_truncated_change_is_undone():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.isolate(1)
     cluster.change(1, configuration.without(NodeId(3)))
@@ -325,8 +325,8 @@ def change_refused(cluster, node, configuration):
 
 
 def test_no_change_before_entry_of_term():
-    """Ongaro's correction of 2015. `faults/test_early_change.py` shows the fault without it."""
-    cluster = Cluster(4, settings=PRODUCTION)
+    """Ongaro's correction of 2015. `planted_bugs/test_early_change.py` shows why."""
+    cluster = RaftCluster(4, settings=PRODUCTION)
     cluster.time_out(1)
     while cluster[1].raft.role_name == "follower":
         cluster.time_out(1)
@@ -339,14 +339,14 @@ def test_no_change_before_entry_of_term():
 
 
 def test_only_the_leader_makes_changes():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     wanted = configuration.without(NodeId(3))
     assert change_refused(cluster, 2, wanted) is ChangeRefusal.NOT_LEADER
 
 
 def test_no_change_during_transfer():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     assert cluster[1].raft.transfer_leadership(NodeId(2), cluster[1].now)
     wanted = configuration.without(NodeId(3))
@@ -358,7 +358,7 @@ def test_no_change_during_transfer():
 
 def test_configuration_applies_at_once():
     """Committed or not: "a server always uses the latest configuration in its log" (Raft §6)."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.change(1, configuration.without(NodeId(3)))
     assert ids(cluster[1].raft.configuration) == ((1, 2), ())
@@ -368,7 +368,7 @@ def test_configuration_applies_at_once():
 
 
 def test_restart_finds_configuration():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.change(1, configuration.without(NodeId(3)))
     cluster.run(2 * HEARTBEAT)
@@ -379,7 +379,7 @@ def test_restart_finds_configuration():
 
 def test_snapshot_holds_configuration():
     """A snapshot holds the configuration as of its last entry. A later one may still be undone."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     before = cluster.propose(1)
     assert before is not None
@@ -401,7 +401,7 @@ def test_snapshot_holds_configuration():
 
 def test_newcomer_learns_from_snapshot():
     """It is promoted although the beginning of the log was dropped."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     lead(cluster)
     for _ in range(5):
         cluster.propose(1)
@@ -416,7 +416,7 @@ def test_newcomer_learns_from_snapshot():
 
 
 def test_change_after_snapshot_survives():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.run(HEARTBEAT)
     cluster[2].compact()
@@ -430,7 +430,7 @@ def test_change_after_snapshot_survives():
 
 
 def test_undone_change_after_snapshot():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.change(1, configuration.without(NodeId(2)))
     cluster.run(HEARTBEAT)
@@ -451,7 +451,7 @@ def test_undone_change_after_snapshot():
 
 def test_installed_snapshot_has_members():
     """ "load snapshot's cluster configuration" (Raft Figure 13, step 8)."""
-    cluster = Cluster(4, settings=PRODUCTION)
+    cluster = RaftCluster(4, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.isolate(4)
     cluster.change(1, configuration.without(NodeId(3)))
@@ -470,7 +470,7 @@ def test_installed_snapshot_has_members():
 
 def test_a_learner_gives_its_vote():
     """It may have been promoted without knowing it yet (dissertation §4.2.2)."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.add(4)
     cluster.change(1, configuration.with_learner(Member(NodeId(4)), promote=False))
@@ -485,7 +485,7 @@ def test_a_learner_gives_its_vote():
 
 
 def test_learner_does_not_stand():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.add(4)
     cluster.change(1, configuration.with_learner(Member(NodeId(4)), promote=False))
@@ -498,7 +498,7 @@ def test_learner_does_not_stand():
 
 
 def test_server_without_cluster_does_not_stand():
-    cluster = Cluster(1, settings=PRODUCTION)
+    cluster = RaftCluster(1, settings=PRODUCTION)
     cluster.add(2)
     cluster.run(20 * TIMEOUT)
     assert (cluster[2].raft.role_name, cluster[2].raft.current_term) == ("follower", 0)
@@ -506,7 +506,7 @@ def test_server_without_cluster_does_not_stand():
 
 def test_candidate_uses_own_configuration():
     """Servers 3 and 4 know of four voters, so the two of them cannot elect a leader."""
-    cluster = Cluster(5, settings=PRODUCTION)
+    cluster = RaftCluster(5, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.change(1, configuration.without(NodeId(5)))
     cluster.run(2 * HEARTBEAT)
@@ -520,7 +520,7 @@ def test_candidate_uses_own_configuration():
 
 
 def test_absent_learner_is_not_promoted():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.add(4)
     cluster.change(1, configuration.with_learner(Member(NodeId(4)), promote=True))
@@ -539,7 +539,7 @@ def test_returning_learner_catches_up_first():
     gets the latest entries, and the change is committed. 3. Its link returns. It used to be
     promoted at its first answer.
     """
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.add(4)
     cluster.change(1, configuration.with_learner(Member(NodeId(4)), promote=True))
@@ -562,7 +562,7 @@ def test_returning_learner_catches_up_first():
 
 def test_answer_of_predecessor_is_ignored():
     """A server lost its data and was added again. A late answer describes its former disk."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.propose(1)
     cluster.deliver(lambda packet: packet.to == 3 or packet.sender == 2 or packet.to == 2)
@@ -584,7 +584,7 @@ def test_answer_of_predecessor_is_ignored():
 
 def test_transfer_needs_no_timeout():
     """The others vote although they hear the leader, because it started the transfer (§4.2.3)."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     lead(cluster)
     assert cluster[1].raft.transfer_leadership(NodeId(2), cluster[1].now)
     assert cluster[1].raft.is_transferring
@@ -597,7 +597,7 @@ def test_transfer_needs_no_timeout():
 
 
 def test_next_leader_gets_whole_log():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     lead(cluster)
     cluster.propose(1)
     cluster[1].raft.transfer_leadership(NodeId(2), cluster[1].now)
@@ -611,7 +611,7 @@ def test_next_leader_gets_whole_log():
 
 
 def test_transfer_times_out():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     lead(cluster)
     cluster.isolate(2)
     assert cluster[1].raft.transfer_leadership(NodeId(2), cluster[1].now)
@@ -623,7 +623,7 @@ def test_transfer_times_out():
 
 @pytest.mark.parametrize("to", [1, 4, 9])
 def test_transfer_to_voters_only(to):
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.add(4)
     cluster.change(1, configuration.with_learner(Member(NodeId(4)), promote=False))
@@ -633,7 +633,7 @@ def test_transfer_to_voters_only(to):
 
 
 def test_forwarded_waits_for_next_leader():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     lead(cluster)
     cluster.isolate(2)
     cluster[1].raft.transfer_leadership(NodeId(2), cluster[1].now)
@@ -648,7 +648,7 @@ def test_forwarded_waits_for_next_leader():
 
 def test_forwarded_goes_to_next_leader():
     """The old leader holds it until the transfer ends, and then refuses it."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     lead(cluster)
     hand_over(cluster, 1, to=2)
     assert cluster[3].raft.forward(7, b"data", cluster[3].now)
@@ -664,7 +664,7 @@ def test_forwarded_goes_to_next_leader():
 
 def test_timeout_now_is_sent_once():
     """If it is lost, the transfer times out. A second one could arrive after that."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     lead(cluster)
     hand_over(cluster, 1, to=2)
     orders = 0
@@ -680,7 +680,7 @@ def test_timeout_now_is_sent_once():
 
 
 def test_second_transfer_is_refused():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     lead(cluster)
     cluster.isolate(2)
     assert hand_over(cluster, 1, to=2)
@@ -691,7 +691,7 @@ def test_second_transfer_is_refused():
 
 def test_transfer_end_is_a_deadline():
     """The timer is due exactly at the end of the transfer, and no longer after it."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     lead(cluster)
     cluster.isolate(2)
     hand_over(cluster, 1, to=2)
@@ -707,7 +707,7 @@ def test_transfer_end_is_a_deadline():
 
 
 def test_no_promotion_during_transfer():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)
     cluster.add(4)
     cluster.isolate(2)
@@ -723,7 +723,7 @@ def test_no_promotion_during_transfer():
 def test_transfer_vote_despite_leader():
     """ "I have permission to disrupt the leader", says the request (§4.2.3)."""
     for is_transfer in (False, True):
-        cluster = Cluster(3, settings=PRODUCTION)
+        cluster = RaftCluster(3, settings=PRODUCTION)
         lead(cluster)
         cluster.drop()
         cluster[3].receive(
@@ -747,7 +747,7 @@ def test_server_without_snapshot_ignores_order():
 
 
 def test_old_order_is_ignored():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     lead(cluster)
     cluster.run(HEARTBEAT)
     cluster[2].receive(1, TimeoutNow(LATER, term=0))
@@ -759,7 +759,7 @@ def test_old_order_is_ignored():
 @pytest.mark.parametrize("link_breaks", [False, True])
 def test_abandoned_order_costs_no_term(*, link_breaks):
     """A late TimeoutNow must not start an election after the transfer was cancelled."""
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     lead(cluster)
     hand_over(cluster, 1, to=2)
     (late,) = [packet for packet in cluster.network if isinstance(packet.message, TimeoutNow)]
@@ -803,7 +803,7 @@ def test_previous_members_are_certain():
     Otherwise a node that has rejoined could not prove it after all nodes restarted. A node that had
     missed the change would refuse it, even if the cluster needs both for a majority.
     """
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     before = lead(cluster)
     cluster.add(4)
     change = before.with_learner(Member(NodeId(4)), promote=False)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import itertools
 
 import pytest
-from tests.raft.cluster import Cluster, Server, durable_state
+from tests.raft.cluster import RaftCluster, Server, durable_state
 
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.messages import (
@@ -85,7 +85,7 @@ def test_the_state_begins_at_zero():
 
 def test_servers_begin_as_followers():
     """§5.2: "When servers start up, they begin as followers." """
-    cluster = Cluster(3)
+    cluster = RaftCluster(3)
     assert [server.raft.role_name for server in cluster.up] == ["follower"] * 3
     cluster.elect(1)
     cluster.crash(1)
@@ -284,7 +284,7 @@ def test_vote_2_first_candidate_wins():
 
 def test_vote_2_survives_a_crash():
     """Figure 2, votedFor: "candidateId that received vote in current term", persistent."""
-    cluster = Cluster(3)
+    cluster = RaftCluster(3)
     cluster[1].receive(2, request_vote(term=1))
     cluster.crash(1)
     cluster.restart(1)
@@ -698,7 +698,7 @@ def test_follower_catches_up_without_proposals():
     that lacked entries did not get them before the next proposal.
     """
     disks = {node: durable_state(term=2, log=(1, 2) if node < 3 else ()) for node in range(1, 4)}
-    cluster = Cluster(3, disks=disks)
+    cluster = RaftCluster(3, disks=disks)
     cluster.elect(1)
     cluster.run(2 * PLAIN.append_timeout_us)
     assert cluster[3].terms == [1, 2]
@@ -709,7 +709,7 @@ def test_probe_is_repeated():
     indefinitely".
     """
     disks = {node: durable_state(term=2, log=(1, 2) if node < 3 else ()) for node in range(1, 4)}
-    cluster = Cluster(3, disks=disks)
+    cluster = RaftCluster(3, disks=disks)
     cluster.cut.add((1, 3))
     cluster.elect(1)
     cluster.run(3 * PLAIN.append_timeout_us // 2)
@@ -763,7 +763,7 @@ def test_heartbeats_tell_commit_index():
     includes that index in future AppendEntries RPCs (including heartbeats) so that the other
     servers eventually find out."
     """
-    cluster = Cluster(3)
+    cluster = RaftCluster(3)
     cluster.elect(1)
     cluster.propose(1)
     cluster.deliver()
@@ -811,7 +811,7 @@ def test_figure_7_logs_become_equal():
     disks = {
         node: durable_state(members=7, term=7, log=log) for node, log in enumerate(logs, start=1)
     }
-    cluster = Cluster(7, disks=disks)
+    cluster = RaftCluster(7, disks=disks)
     cluster.elect(1)
     assert cluster[1].raft.current_term == 8
     cluster.propose(1)
@@ -833,7 +833,7 @@ def test_figure_7_refusal_skips_a_term(follower):
         2: durable_state(members=3, term=7, log=FIGURE_7_LEADER),
         3: durable_state(members=3, term=7, log=log),
     }
-    cluster = Cluster(3, disks=disks)
+    cluster = RaftCluster(3, disks=disks)
     cluster.cut.add((1, 3))
     cluster.elect(1)
     cluster.heal()
@@ -897,7 +897,7 @@ def test_compacted_log_is_compared():
 
 def figure_8_up_to_c():
     """Figure 8, (a) to (c): five servers, S1 to S5, which all have the entry of term 1."""
-    cluster = Cluster(
+    cluster = RaftCluster(
         5,
         settings=PLAIN,
         disks={node: durable_state(members=5, log=(1,)) for node in range(1, 6)},
@@ -981,7 +981,7 @@ def test_earlier_terms_are_not_counted():
     when they are on every server.
     """
     disks = {node: durable_state(log=(1, 1, 2)) for node in (1, 2, 3)}
-    cluster = Cluster(3, disks=disks)
+    cluster = RaftCluster(3, disks=disks)
     cluster.elect(1)
     cluster.run(5 * TIMEOUT)
     assert cluster[1].raft.is_leader
@@ -993,7 +993,7 @@ def test_earlier_entries_commit_indirectly():
     entries are committed indirectly because of the Log Matching Property."
     """
     disks = {node: durable_state(log=(1, 1, 2)) for node in (1, 2, 3)}
-    cluster = Cluster(3, disks=disks)
+    cluster = RaftCluster(3, disks=disks)
     cluster.elect(1)
     cluster.propose(1)
     cluster.deliver()
@@ -1005,7 +1005,7 @@ def test_entries_retain_their_terms():
     from previous terms."
     """
     disks = {1: durable_state(log=(1, 2)), 2: durable_state(log=(1, 2))}
-    cluster = Cluster(3, disks=disks)
+    cluster = RaftCluster(3, disks=disks)
     cluster.elect(1)
     cluster.propose(1)
     cluster.deliver()
@@ -1032,7 +1032,7 @@ def test_no_op_tells_commit_index():
     an entry from its term."
     """
     disks = {node: durable_state(log=(1, 2)) for node in (1, 2, 3)}
-    cluster = Cluster(3, settings=Settings(), disks=disks)
+    cluster = RaftCluster(3, settings=Settings(), disks=disks)
     cluster.elect(1)
     assert [entry.term for entry in cluster[1].committed] == [1, 2, 3]
     assert cluster[1].raft.has_committed_in_term
@@ -1044,7 +1044,7 @@ def test_no_read_before_no_op():
     Server 1 acknowledged a write, and server 2 does not know yet that it is committed when it
     becomes leader; heartbeats reach its followers, but entries do not.
     """
-    cluster = Cluster(3, settings=Settings())
+    cluster = RaftCluster(3, settings=Settings())
     cluster.elect(1)
     cluster.propose(1)
     cluster.deliver()
@@ -1077,7 +1077,7 @@ def test_read_asks_a_majority():
     request ... Raft handles this by having the leader exchange heartbeat messages with a majority
     of the cluster before responding to read-only requests."
     """
-    cluster = Cluster(3, settings=Settings())
+    cluster = RaftCluster(3, settings=Settings())
     cluster.elect(1)
     cluster.isolate(1)
     cluster.read(1, 5)
@@ -1092,7 +1092,7 @@ def test_deposed_leader_serves_no_read():
     """§8: "its information may be stale if a more recent leader has been elected". It finds out
     whether or not it steps down by itself, so CheckQuorum is off here.
     """
-    cluster = Cluster(3, settings=Settings(check_quorum=False, pre_vote=False))
+    cluster = RaftCluster(3, settings=Settings(check_quorum=False, pre_vote=False))
     cluster.elect(1)
     cluster.isolate(1)
     cluster.elect(2)

@@ -1,7 +1,7 @@
 """How the core treats links that are busy with a large message."""
 
 import pytest
-from tests.raft.cluster import Cluster, Server
+from tests.raft.cluster import RaftCluster, Server
 
 from quorate.raft.configuration import NodeId
 from quorate.raft.leader.leader import RESENDING_US
@@ -134,7 +134,7 @@ def test_proposal_survives_large_messages():
 
 def test_stopped_leader_is_elected_again():
     """Its follower was sending it a large proposal, and once took it for the leader for ever."""
-    cluster = Cluster(3, settings=SETTINGS)
+    cluster = RaftCluster(3, settings=SETTINGS)
     cluster.elect(1)
     cluster.crash(3)
     leader, follower = cluster[1], cluster[2]

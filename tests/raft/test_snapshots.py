@@ -10,7 +10,7 @@ import tracemalloc
 
 import msgspec
 import pytest
-from tests.raft.cluster import Cluster, Server, durable_state
+from tests.raft.cluster import RaftCluster, Server, durable_state
 from tests.support.configurations import configuration_of
 
 from quorate.raft.configuration import NodeId
@@ -923,7 +923,7 @@ def test_restarted_follower_begins_again():
         2: durable_state(log=(1,) * 11),
         3: durable_state(log=(1,) * 4),
     }
-    cluster = Cluster(3, settings=PRODUCTION, disks=disks)
+    cluster = RaftCluster(3, settings=PRODUCTION, disks=disks)
     cluster.isolate(3)
     cluster.elect(1)
     cluster.heal()
@@ -1007,7 +1007,7 @@ def test_crash_during_install(
     snapshot = (10, 3)
 
     def start():
-        cluster = Cluster(3, settings=PLAIN, disks={1: durable_state(log=log)}, slow_disks=True)
+        cluster = RaftCluster(3, settings=PLAIN, disks={1: durable_state(log=log)}, slow_disks=True)
         for number in range(3):
             cluster[1].receive(2, piece(number, of=snapshot, term=3))
         return cluster
@@ -1126,7 +1126,7 @@ def test_newest_snapshot_is_sent():
         2: durable_state(log=(1,) * 12),
         3: durable_state(snapshot=(10, 1), log=(1, 1), snapshot_is_lost=True),
     }
-    cluster = Cluster(3, settings=PRODUCTION, disks=disks)
+    cluster = RaftCluster(3, settings=PRODUCTION, disks=disks)
     cluster.elect(1)
     cluster.run(RETRY)
     assert cluster[3].installed == [metadata(12)]
@@ -1143,7 +1143,7 @@ def test_leader_requests_a_snapshot():
         2: durable_state(log=(1,) * 12),
         3: durable_state(snapshot=(10, 1), log=(1, 1), snapshot_is_lost=True),
     }
-    cluster = Cluster(3, settings=PRODUCTION, disks=disks)
+    cluster = RaftCluster(3, settings=PRODUCTION, disks=disks)
     cluster.elect(1)
     cluster.run(5 * HEARTBEAT)
     wanted = cluster[1].snapshots_wanted
@@ -1211,7 +1211,7 @@ def test_too_old_transfer_begins_again():
 @pytest.mark.parametrize("settings", [PLAIN, PRODUCTION], ids=["plain", "production"])
 def test_snapshot_after_each_entry(settings):
     """One follower is cut off again and again. It needs a snapshot each time, and gets it."""
-    cluster = Cluster(3, settings=settings)
+    cluster = RaftCluster(3, settings=settings)
     cluster.elect(1)
     for turn in range(40):
         if turn % 2:

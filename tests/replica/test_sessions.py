@@ -38,7 +38,7 @@ def size(table):
     return sum(map(len, table.snapshot()))
 
 
-class Cluster:
+class SessionRig:
     """A session table, a clock, and a machine that never repeats a reply."""
 
     def __init__(self, limits=SMALL):
@@ -88,7 +88,7 @@ class Cluster:
 
 
 def test_repeated_write_gets_stored_reply():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open()
     assert cluster.submit(session, b"a", b"b") == (b"1", b"2")
     assert cluster.submit(session, b"b", seq=2) == (b"2",)
@@ -97,7 +97,7 @@ def test_repeated_write_gets_stored_reply():
 
 
 def test_client_writes_in_any_order():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open()
     assert cluster.submit(session, b"c", seq=3) == (b"1",)
     assert cluster.submit(session, b"a", seq=1) == (b"2",)
@@ -106,14 +106,14 @@ def test_client_writes_in_any_order():
 
 
 def test_sessions_have_own_numbers():
-    cluster = Cluster()
+    cluster = SessionRig()
     one, other = cluster.open(), cluster.open()
     assert cluster.submit(one, b"a") == (b"1",)
     assert cluster.submit(other, b"a") == (b"2",)
 
 
 def test_session_id_is_entry_index():
-    cluster = Cluster()
+    cluster = SessionRig()
     cluster.index = 41
     assert cluster.ask() == OpenedSession(42)
 
@@ -129,7 +129,7 @@ def test_one_session_per_entry():
 
 
 def test_acknowledged_number_is_stale():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open()
     cluster.submit(session, b"a")
     cluster.submit(session, acked=2)
@@ -139,20 +139,20 @@ def test_acknowledged_number_is_stale():
 
 
 def test_acked_applies_to_own_commands():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open()
     assert cluster.submit(session, b"a", b"b", acked=1) == (Refusal.STALE, b"1")
 
 
 def test_acked_never_goes_back():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open()
     cluster.submit(session, acked=3)
     assert cluster.submit(session, b"c", seq=3, acked=1) == (Refusal.STALE,)
 
 
 def test_there_is_no_number_below_one():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open()
     stale = Refusal.STALE
     assert cluster.submit(session, b"a", b"b", b"c", seq=-1) == (stale, stale, b"1")
@@ -170,7 +170,7 @@ def test_other_owner_is_refused():
 
 @pytest.mark.parametrize(("owner", "window"), [(0, 4), (NODE, 6)])
 def test_number_beyond_window(owner, window):
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open(owner, 1)
     commands = [b"%d" % number for number in range(window + 1)]
     *inside, beyond = cluster.submit(session, *commands)
@@ -203,7 +203,7 @@ def test_too_many_reply_bytes(owner):
 
 @pytest.mark.long
 def test_default_windows():
-    cluster = Cluster(SessionLimits())
+    cluster = SessionRig(SessionLimits())
     client, node = cluster.open(), cluster.open(NODE, 1)
     assert cluster.submit(client, b"a", b"b", seq=1024) == (b"1", Refusal.BEYOND_WINDOW)
     outcomes = cluster.submit(node, *[b"a"] * 65_537)
@@ -211,7 +211,7 @@ def test_default_windows():
 
 
 def test_reused_number_is_a_mismatch():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open()
     cluster.submit(session, b"a")
     assert cluster.submit(session, b"A") == (Refusal.MISMATCH,)
@@ -220,7 +220,7 @@ def test_reused_number_is_a_mismatch():
 
 
 def test_huge_numbers_are_beyond_window():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open()
     last = 2**63 - 1
     outcomes = cluster.submit(session, b"a", b"b", seq=last, acked=last - 1)
@@ -230,7 +230,7 @@ def test_huge_numbers_are_beyond_window():
 
 
 def test_unknown_session_refuses_commands():
-    cluster = Cluster()
+    cluster = SessionRig()
     expired = Refusal.SESSION_EXPIRED
     assert cluster.submit(5, b"a", b"b") == (expired, expired)
     assert cluster.submit(5) == (expired,)
@@ -241,7 +241,7 @@ def test_unknown_session_refuses_commands():
 
 
 def test_ordered_session_has_no_gaps():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open(NODE, 1)
     out_of_order = Refusal.OUT_OF_ORDER
     assert cluster.submit(session, b"b", b"c", seq=2) == (out_of_order, out_of_order)
@@ -252,14 +252,14 @@ def test_ordered_session_has_no_gaps():
 
 
 def test_out_of_order_write_leaves_nothing():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open(NODE, 1)
     cluster.submit(session, b"other", seq=2)
     assert cluster.submit(session, b"a", b"b") == (b"1", b"2")
 
 
 def test_fence_beyond_last_write():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open(NODE, 1)
     cluster.submit(session, b"a")
     assert cluster.submit(session, acked=3) == ()
@@ -269,7 +269,7 @@ def test_fence_beyond_last_write():
 
 
 def test_acked_up_to_last_write():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open(NODE, 1)
     cluster.submit(session, b"a", b"b")
     assert cluster.submit(session, b"d", seq=4, acked=1) == (Refusal.OUT_OF_ORDER,)
@@ -280,7 +280,7 @@ def test_acked_up_to_last_write():
 
 
 def test_same_incarnation_same_session():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open(NODE, 3)
     cluster.submit(session, b"a")
     assert cluster.open(NODE, 3) == session
@@ -288,7 +288,7 @@ def test_same_incarnation_same_session():
 
 
 def test_opening_again_keeps_session():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open(NODE, 3)
     for _ in range(3):
         cluster.time_ms += 100
@@ -296,7 +296,7 @@ def test_opening_again_keeps_session():
 
 
 def test_later_incarnation_ends_earlier():
-    cluster = Cluster()
+    cluster = SessionRig()
     earlier = cluster.open(NODE, 3)
     later = cluster.open(NODE, 4)
     assert later != earlier
@@ -305,7 +305,7 @@ def test_later_incarnation_ends_earlier():
 
 
 def test_earlier_incarnation_is_superseded():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open(NODE, 4)
     cluster.time_ms = 100
     assert cluster.ask(NODE, 3) == RefusedSession(Refusal.SUPERSEDED)
@@ -314,14 +314,14 @@ def test_earlier_incarnation_is_superseded():
 
 
 def test_nodes_keep_their_sessions():
-    cluster = Cluster()
+    cluster = SessionRig()
     one, other = cluster.open(1, 5), cluster.open(2, 6)
     assert cluster.exists(one)
     assert cluster.exists(other)
 
 
 def test_expired_incarnation_opens_again():
-    cluster = Cluster()
+    cluster = SessionRig()
     expired = cluster.open(NODE, 3)
     cluster.time_ms = 101
     session = cluster.open(NODE, 3)
@@ -334,7 +334,7 @@ def test_expired_incarnation_opens_again():
 
 @pytest.mark.parametrize("owner", [0, NODE])
 def test_idle_session_expires(owner):
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open(owner, 1)
     cluster.time_ms = 100
     assert cluster.exists(session)
@@ -344,7 +344,7 @@ def test_idle_session_expires(owner):
 
 
 def test_empty_submission_keeps_session():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open()
     for _ in range(5):
         cluster.time_ms += 100
@@ -352,7 +352,7 @@ def test_empty_submission_keeps_session():
 
 
 def test_refused_submission_keeps_session():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open()
     cluster.time_ms = 100
     assert cluster.submit(session, b"a", seq=9) == (Refusal.BEYOND_WINDOW,)
@@ -361,7 +361,7 @@ def test_refused_submission_keeps_session():
 
 
 def test_only_the_idle_sessions_expire():
-    cluster = Cluster()
+    cluster = SessionRig()
     first, second = cluster.open(), cluster.open()
     cluster.time_ms = 60
     cluster.submit(first)
@@ -372,7 +372,7 @@ def test_only_the_idle_sessions_expire():
 
 
 def test_default_time_to_live():
-    cluster = Cluster(SessionLimits())
+    cluster = SessionRig(SessionLimits())
     session = cluster.open()
     cluster.time_ms = 30 * 60 * 1000
     assert cluster.exists(session)
@@ -381,7 +381,7 @@ def test_default_time_to_live():
 
 
 def test_longest_idle_session_yields():
-    cluster = Cluster()
+    cluster = SessionRig()
     first, second = cluster.open(), cluster.open()
     cluster.time_ms = 1
     cluster.submit(first)
@@ -391,7 +391,7 @@ def test_longest_idle_session_yields():
 
 
 def test_protected_sessions_do_not_yield():
-    cluster = Cluster()
+    cluster = SessionRig()
     first, second = cluster.open(), cluster.open()
     cluster.time_ms = 10
     assert cluster.ask() == RefusedSession(Refusal.TOO_MANY_SESSIONS)
@@ -403,7 +403,7 @@ def test_protected_sessions_do_not_yield():
 
 @pytest.mark.long
 def test_default_number_of_sessions():
-    cluster = Cluster(SessionLimits())
+    cluster = SessionRig(SessionLimits())
     for _ in range(10_000):
         cluster.open()
     cluster.time_ms = 60_000
@@ -415,7 +415,7 @@ def test_default_number_of_sessions():
 
 
 def test_expired_session_makes_room():
-    cluster = Cluster()
+    cluster = SessionRig()
     cluster.open()
     cluster.time_ms = 60
     second = cluster.open()
@@ -426,7 +426,7 @@ def test_expired_session_makes_room():
 
 
 def test_node_session_does_not_count():
-    cluster = Cluster()
+    cluster = SessionRig()
     node = cluster.open(NODE, 1)
     clients = [cluster.open(), cluster.open()]
     assert cluster.exists(cluster.open(8, 1)), "a node gets its session among busy clients"
@@ -438,7 +438,7 @@ def test_node_session_does_not_count():
 
 
 def test_expired_node_session_does_not_count():
-    cluster = Cluster()
+    cluster = SessionRig()
     cluster.open(NODE, 1)
     cluster.time_ms = 101
     cluster.open()
@@ -450,7 +450,7 @@ def test_expired_node_session_does_not_count():
 
 
 def test_acknowledged_replies_are_freed():
-    acknowledged, fresh = Cluster(SessionLimits()), Cluster(SessionLimits())
+    acknowledged, fresh = SessionRig(SessionLimits()), SessionRig(SessionLimits())
     session = acknowledged.open(NODE, 1)
     fresh.open(NODE, 1)
     for seq in range(1, 301, 3):
@@ -463,7 +463,7 @@ def test_acknowledged_replies_are_freed():
 
 @pytest.mark.parametrize("acked", [3, 100])
 def test_fence_frees_its_reply(acked):
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open()
     empty = size(cluster.table)
     cluster.submit(session, b"a", seq=3)
@@ -472,7 +472,7 @@ def test_fence_frees_its_reply(acked):
 
 
 def test_distant_fence_is_cheap():
-    cluster = Cluster()
+    cluster = SessionRig()
     session = cluster.open()
     cluster.submit(session, b"a", seq=3)
     assert cluster.submit(session, acked=2**62) == ()
@@ -480,7 +480,7 @@ def test_distant_fence_is_cheap():
 
 
 def test_restored_table_is_equal():
-    cluster = Cluster()
+    cluster = SessionRig()
     client, node = cluster.open(), cluster.open(NODE, 2)
     cluster.submit(client, b"b", seq=2, acked=1)
     cluster.submit(node, b"a")
@@ -493,7 +493,7 @@ def test_restored_table_is_equal():
 
 
 def test_invalid_section_changes_nothing():
-    cluster = Cluster()
+    cluster = SessionRig()
     cluster.submit(cluster.open(), b"a")
     before = cluster.table.digest()
     (section,) = cluster.table.snapshot()

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from tests.repository import call_trace
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 from tests.support.eventually import HANG_S, eventually
 from tests.support.steady import steady
 
@@ -61,7 +61,7 @@ def test_append_and_its_retry_run_the_named_functions_in_order(tmp_path):
     first, retry = steps("One Append"), steps("The retry after a lost reply")
     trace = call_trace.CallTrace(tmp_path / "trace", {*first, *retry})
     program = steady(call_trace.__file__, str(trace.directory))
-    with Cluster(tmp_path / "cluster", program=program) as cluster, trace.recording():
+    with ProcessCluster(tmp_path / "cluster", program=program) as cluster, trace.recording():
         cluster.start()
         leader, followers = cluster.leader(), cluster.followers()
         with Clerk("{}:{}".format(*cluster.address(leader))) as clerk:

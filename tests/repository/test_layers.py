@@ -59,3 +59,10 @@ def test_folders_are_documented():
     text = (ROOT / "docs/internals/architecture.md").read_text()
     for path in (ROOT / "src/quorate").glob("*/__init__.py"):
         assert text.count(f"\n| `{path.parent.name}/`") == 1, path.parent.name
+
+
+def test_map_lists_the_test_folders_that_mirror_no_package():
+    folders = {path.relative_to(ROOT).parts[1] for path in ROOT.glob("tests/*/**/test_*.py")}
+    packages = {path.name for path in (ROOT / "src/quorate").iterdir()}
+    rows = re.findall(r"^\| (`.*?) \|", (ROOT / "tests/README.md").read_text(), re.MULTILINE)
+    assert set(re.findall(r"`(\w+)/`", " ".join(rows))) == folders - packages

@@ -21,7 +21,8 @@ from quorate.raft.entry import Entry, EntryKind
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 PAGES = {
-    path: path.read_text() for path in [*sorted(ROOT.glob("*.md")), *sorted(DOCS.rglob("*.md"))]
+    path: path.read_text()
+    for path in [*sorted(ROOT.glob("*.md")), ROOT / "tests/README.md", *sorted(DOCS.rglob("*.md"))]
 }
 LIMITS = PAGES[DOCS / "reference/limits.md"]
 MANUAL = "\n".join(text for path, text in PAGES.items() if DOCS in path.parents)

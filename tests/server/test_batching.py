@@ -1,7 +1,7 @@
 """Requests wait for those of other clients, and an unused follower applies entries later."""
 
 import pytest
-from tests.raft.cluster import Cluster
+from tests.raft.cluster import RaftCluster
 
 from quorate.raft.messages import AppendEntries, ForwardAnswer
 from quorate.server.batching import (
@@ -75,7 +75,7 @@ def test_turn_without_replies_changes_nothing():
 
 @pytest.fixture
 def cluster():
-    cluster = Cluster(3)
+    cluster = RaftCluster(3)
     cluster.elect(1)
     cluster.propose(1)
     cluster.deliver()
@@ -132,4 +132,4 @@ def test_new_members_get_a_turn_and_so_does_their_commit(cluster):
 
 
 def test_first_entry_gets_a_turn():
-    assert not after_turn(Cluster(3)[2].raft).may_postpone(APPEND, NOW)
+    assert not after_turn(RaftCluster(3)[2].raft).may_postpone(APPEND, NOW)

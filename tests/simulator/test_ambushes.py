@@ -3,8 +3,8 @@
 import random
 
 import pytest
-from tests.simulation.cluster import SECOND
-from tests.simulation.snapshot_cluster import VICTIM, SnapshotCluster
+from tests.simulated_clusters.cluster import SECOND
+from tests.simulated_clusters.snapshot_cluster import VICTIM, SnapshotCluster
 
 from quorate.simulator.faults.ambushes import LeaderAmbush, SnapshotAmbush
 

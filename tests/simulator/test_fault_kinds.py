@@ -1,7 +1,7 @@
 """Faults that cannot be repaired end in time for the cluster to heal."""
 
 import pytest
-from tests.simulation.cluster import SECOND, started
+from tests.simulated_clusters.cluster import SECOND, started
 
 from quorate.simulator.faults.kinds import FaultKinds, ignore
 

@@ -3,7 +3,7 @@
 import random
 
 import pytest
-from tests.simulation.cluster import SECOND
+from tests.simulated_clusters.cluster import SECOND
 
 from quorate.raft.configuration import Configuration, Member, NodeId
 from quorate.simulator.checks.invariants import CommittedConfigurations

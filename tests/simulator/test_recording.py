@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import msgspec
 import pytest
-from tests.faults.plants import raft_plants, replica_plants
+from tests.planted_bugs.plants import raft_plants, replica_plants
 
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import AppendEntries, AppendEntriesAnswer, PreVote

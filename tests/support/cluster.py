@@ -56,7 +56,7 @@ class SteadyCluster(LocalCluster):
         return await asyncio.gather(*map(self.status, self.nodes))
 
 
-class Cluster:
+class ProcessCluster:
     """A `SteadyCluster`, with blocking methods and the questions that tests have about it."""
 
     def __init__(self, directory, *, nodes=3, serve_options=(), **options):

@@ -5,7 +5,7 @@ import itertools
 
 import pytest
 from tests.support import running
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 from tests.support.machines import Machines
 
 
@@ -18,7 +18,7 @@ def start_cluster(tmp_path):
         def start(*, nodes=3, serve_options=()):
             directory = tmp_path / f"cluster-{next(numbers)}"
             cluster = stack.enter_context(
-                Cluster(directory, nodes=nodes, serve_options=serve_options)
+                ProcessCluster(directory, nodes=nodes, serve_options=serve_options)
             )
             cluster.start()
             return cluster
@@ -45,7 +45,7 @@ def shared_cluster(request, tmp_path_factory):
     """
     directory = tmp_path_factory.mktemp("shared") / "cluster"
     serve_options = getattr(request.module, "SERVE_OPTIONS", ())
-    with Cluster(directory, serve_options=serve_options) as cluster:
+    with ProcessCluster(directory, serve_options=serve_options) as cluster:
         cluster.start()
         yield cluster
 

@@ -1,6 +1,6 @@
 """Machines with one node each, which a test starts, stops, wipes and replaces as an operator does.
 
-Unlike the nodes of a `Cluster`, each has an id, a directory and addresses of its own choice.
+Unlike the nodes of a `ProcessCluster`, each has an id, a directory and addresses of its own choice.
 """
 
 import asyncio

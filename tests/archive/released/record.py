@@ -17,7 +17,7 @@ import tempfile
 from pathlib import Path
 
 from tests.integration.compatibility.released import released_program
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 from tests.support.eventually import eventually
 from tests.support.running import quorate
 
@@ -68,7 +68,7 @@ def text_of(word):
 
 def record(folder):
     options = [f"--archive={folder / 'archive'}", "--enable-debug-command"]
-    cluster = Cluster(folder / "cluster", nodes=1, serve_options=options)
+    cluster = ProcessCluster(folder / "cluster", nodes=1, serve_options=options)
     upgraded, file = cluster.local, ClusterFile.load(folder / "cluster")
     (folder / "release").mkdir()
     program = released_program()

@@ -6,7 +6,7 @@ import subprocess
 from functools import partial
 
 import pytest
-from tests.faults.failing_command import PROGRAM, fail
+from tests.planted_bugs.failing_command import PROGRAM, fail
 from tests.restore.stopped_nodes import ORDERED, command, log_of, store_log, transaction, writes
 from tests.support.eventually import HANG_S
 from tests.support.running import error_of

@@ -11,7 +11,7 @@ import click
 import pytest
 from tests.archive.histories import Archived
 from tests.restore.stopped_nodes import log_of, store_log
-from tests.support.cluster import Cluster, Connection
+from tests.support.cluster import Connection, ProcessCluster
 from tests.support.configurations import configuration_of
 from tests.support.eventually import eventually
 from tests.support.running import QUORATE, error_of
@@ -125,7 +125,9 @@ def started_as_printed(output, port):
 def test_moment_before_a_mistake_is_restored_without_its_sessions(quorate, tmp_path):
     """Without the jump of the index, the new cluster would open a session with the id `later`."""
     folder = tmp_path / "my archive"
-    with Cluster(tmp_path / "old", nodes=1, serve_options=[f"--archive={folder}"]) as cluster:
+    with ProcessCluster(
+        tmp_path / "old", nodes=1, serve_options=[f"--archive={folder}"]
+    ) as cluster:
         cluster.start()
         with cluster.connect(1) as old:
             earlier = old.call("QUORATE.SESSION")

@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 from click.testing import CliRunner
-from tests.faults.plants import raft_plants
+from tests.planted_bugs.plants import raft_plants
 
 from quorate.verification.swarm.command import swarm
 

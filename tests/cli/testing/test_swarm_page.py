@@ -5,7 +5,7 @@ import re
 
 import msgspec
 import pytest
-from tests.faults.plants import raft_plants
+from tests.planted_bugs.plants import raft_plants
 from tests.support import browser as browsers
 
 from quorate.simulator.cluster import SECOND_US

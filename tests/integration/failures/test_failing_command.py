@@ -9,8 +9,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 from tests.deploy.deployments import DOCS
-from tests.faults.failing_command import HALF, PROGRAM
 from tests.integration.faulty_machines import set_disk
+from tests.planted_bugs.failing_command import HALF, PROGRAM
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 from tests.support.steady import steady

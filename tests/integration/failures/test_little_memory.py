@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 from tests.fuzz.small_nodes import live
-from tests.support.cluster import Cluster, Connection
+from tests.support.cluster import Connection, ProcessCluster
 from tests.support.eventually import eventually
 from tests.support.steady import STEADY_QUORATE
 
@@ -23,7 +23,7 @@ def test_large_calls_end_no_node_and_it_restarts_in_the_same_memory(tmp_path):
 
 
 def test_a_full_node_serves_reads_and_deletions_after_a_restart(tmp_path):
-    with Cluster(tmp_path, nodes=1, serve_options=("--memory=160MiB",)) as cluster:
+    with ProcessCluster(tmp_path, nodes=1, serve_options=("--memory=160MiB",)) as cluster:
         cluster.start()
         with Connection(cluster.address(1)) as client:
             replies = [client.call("SET", key, bytes(10**6)) for key in range(30)]
@@ -61,7 +61,7 @@ def test_a_full_cluster_that_uses_its_reserve_survives_a_snapshot_install(tmp_pa
     program = ("prlimit", f"--data={memory}", *STEADY_QUORATE)
     options = (f"--maxmemory={limit}", "--command-timeout-s=600")
     script = "#!lua flags=allow-oom\nreturn redis.call('SET', KEYS[1], ARGV[1])"
-    with Cluster(tmp_path, serve_options=options, program=program) as cluster:
+    with ProcessCluster(tmp_path, serve_options=options, program=program) as cluster:
         cluster.start()
         keys = itertools.count()
 
@@ -97,7 +97,7 @@ def test_a_full_cluster_that_uses_its_reserve_survives_a_snapshot_install(tmp_pa
 
 
 def test_a_restored_cluster_gets_a_limit_for_its_own_node(tmp_path):
-    with Cluster(tmp_path / "old", nodes=1, serve_options=("--memory=8GiB",)) as old:
+    with ProcessCluster(tmp_path / "old", nodes=1, serve_options=("--memory=8GiB",)) as old:
         old.start()
         with Connection(old.address(1)) as client:
             assert client.call("SET", "k", "v") == b"OK"

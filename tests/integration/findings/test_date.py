@@ -8,7 +8,7 @@ import sys
 
 import pytest
 from tests.integration.findings.observer import Observer
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 from tests.support.eventually import eventually
 from tests.support.faketime import faketime_library
 
@@ -17,7 +17,7 @@ from quorate.runtime.clock import wall_clock_ms
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 
-class ClusterWithClocks(Cluster):
+class ClusterWithClocks(ProcessCluster):
     def __init__(self, directory):
         self._library = faketime_library()
         super().__init__(directory / "nodes", serve_options=("--archive", f"{directory}/archive"))

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 import pytest
 from tests.integration.findings.observer import Observer
 from tests.kv.limits.test_ceiling import ENDLESS, SCRIPT
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 from tests.support.eventually import eventually
 from tests.support.steady import steady
 
@@ -26,7 +26,7 @@ main(ServerEnvironment(read_cgroup_limit=lambda: cgroup_limit(root)))
 
 @pytest.mark.long
 def test_memory_unprotected(tmp_path):
-    with Cluster(tmp_path, nodes=1) as cluster:
+    with ProcessCluster(tmp_path, nodes=1) as cluster:
         cluster.start()
         observer = Observer.of(cluster, 1)
         with cluster.redis(1) as client:
@@ -44,7 +44,9 @@ def test_limit_of_a_cgroup_above_changes_while_the_node_runs(tmp_path):
     (tmp_path / "proc/self/cgroup").write_text("0::/pod/node\n")
     (tmp_path / "proc/self/mountinfo").write_text("30 25 0:26 / /groups rw - cgroup2 cgroup2 rw\n")
     program = steady("-c", IN_MADE_UP_CGROUP, str(tmp_path))
-    with Cluster(tmp_path, nodes=1, serve_options=["--memory=1GiB"], program=program) as cluster:
+    with ProcessCluster(
+        tmp_path, nodes=1, serve_options=["--memory=1GiB"], program=program
+    ) as cluster:
         cluster.start()
         observer = Observer.of(cluster, 1)
         with cluster.redis(1) as client:
@@ -62,7 +64,7 @@ def test_limit_of_a_cgroup_above_changes_while_the_node_runs(tmp_path):
 @pytest.mark.fresh_processes
 def test_limits_that_are_near_or_reached(tmp_path):
     options = ("--memory=96MiB", "--max-connections=20")
-    with Cluster(tmp_path, nodes=1, serve_options=options) as cluster, ExitStack() as crowd:
+    with ProcessCluster(tmp_path, nodes=1, serve_options=options) as cluster, ExitStack() as crowd:
         cluster.start()
         observer = Observer.of(cluster, 1)
         with cluster.connect(1) as client:
@@ -100,7 +102,7 @@ def test_limits_that_are_near_or_reached(tmp_path):
 
 @pytest.mark.long
 def test_script_overrun(tmp_path):
-    with Cluster(tmp_path, nodes=1) as cluster:
+    with ProcessCluster(tmp_path, nodes=1) as cluster:
         cluster.start()
         observer = Observer.of(cluster, 1)
         with cluster.connect(1) as client:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import redis
 from tests.integration.findings.observer import Observer
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 from tests.support.eventually import eventually
 
 import quorate
@@ -42,7 +42,7 @@ class Faults:
 
 @contextlib.contextmanager
 def faulty_cluster(tmp_path, monkeypatch, *, nodes):
-    with Cluster(tmp_path / "nodes", nodes=nodes) as cluster:
+    with ProcessCluster(tmp_path / "nodes", nodes=nodes) as cluster:
         with monkeypatch.context() as patches:
             patches.setenv("FAULTS", str(tmp_path))
             folder = Path(__file__).with_name("faulty_machine")
@@ -140,7 +140,7 @@ def test_two_nodes_that_differ_and_then_are_not_compared(tmp_path, monkeypatch):
 
 
 def test_a_member_that_does_not_answer_is_no_success(tmp_path):
-    with Cluster(tmp_path) as cluster:
+    with ProcessCluster(tmp_path) as cluster:
         cluster.start()
         absent, asked = cluster.followers()
         cluster.kill(absent)

@@ -13,7 +13,7 @@ import pytest
 import redis
 from kombu.exceptions import OperationalError
 from tests.integration.job_workers import awaiting_results, jobs_module, worker
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 from tests.support.eventually import HANG_S, eventually
 
 import quorate
@@ -66,7 +66,7 @@ def ask(cluster, node, *command):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("guides"), secure=True) as cluster:
+    with ProcessCluster(tmp_path_factory.mktemp("guides"), secure=True) as cluster:
         cluster.start()
         for guide in ("celery", "rq"):
             ask(cluster, 1, *blocks(guide, "text")[0].replace("PASSWORD", PASSWORD).split())

@@ -7,7 +7,7 @@ a source hides as expired but has not deleted yet.
 import pytest
 from tests.migration.random_writes import RandomWrites
 from tests.migration.sources import Client, Import, running_source, shifted_clock
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 from tests.support.eventually import eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("mix") / "cluster") as cluster:
+    with ProcessCluster(tmp_path_factory.mktemp("mix") / "cluster") as cluster:
         yield cluster
 
 

@@ -14,7 +14,7 @@ from tests.proxy.libraries.processes import (
     ProxyProcess,
     is_installed,
 )
-from tests.support.cluster import Cluster, Connection
+from tests.support.cluster import Connection, ProcessCluster
 from tests.support.eventually import HANG_S, eventually
 
 from quorate.protocol.addresses import parse_address
@@ -49,7 +49,7 @@ class Testbed(contextlib.ExitStack):
         if not is_installed(library):
             pytest.skip(MISSING)
         directory, enter = self._directory, self.enter_context
-        self.cluster = cluster = enter(Cluster(directory / "cluster", nodes=nodes))
+        self.cluster = cluster = enter(ProcessCluster(directory / "cluster", nodes=nodes))
         cluster.local.start()
         self.node_url = f"redis://{cluster.servers[0]}/{_DATABASES.get(library, 0)}"
         self.store = enter(redis.Redis.from_url(self.node_url, socket_timeout=HANG_S))

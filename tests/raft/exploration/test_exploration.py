@@ -4,7 +4,7 @@ The exploration copies servers with `pickle`, which needs the interpreted core.
 """
 
 import pytest
-from tests.faults.plants import membership_plants, raft_plants, snapshot_plants
+from tests.planted_bugs.plants import membership_plants, raft_plants, snapshot_plants
 from tests.raft.exploration.scenarios import DEEP, QUICK
 from tests.raft.exploration.search import Exploration, ViolationError
 

@@ -1,6 +1,6 @@
 """A follower that asks for it learns of a commit soon, unless an entry tells it earlier."""
 
-from tests.raft.cluster import Cluster
+from tests.raft.cluster import RaftCluster
 
 from quorate.raft.leader.leader import COMMIT_NOTICE_US, QUIET_US
 from quorate.raft.messages import AppendEntries
@@ -8,7 +8,7 @@ from quorate.raft.settings import SPARE_DELAY_US, Settings
 
 
 def with_listener(node, settings=None):
-    cluster = Cluster(3, settings=settings or Settings())
+    cluster = RaftCluster(3, settings=settings or Settings())
     cluster.elect(1)
     cluster[node].raft.want_commits(is_wanted=True)
     commit(cluster)

@@ -1,7 +1,7 @@
 """Followers that a majority does not need get entries later, unless that delays anything."""
 
 import pytest
-from tests.raft.cluster import Cluster
+from tests.raft.cluster import RaftCluster
 
 from quorate.raft.leader.spares import HEAD_START_US, PAUSE_US
 from quorate.raft.messages import AppendEntries, InstallSnapshot
@@ -11,7 +11,7 @@ DELAY_US = 5_000
 
 
 def serving(size=3):
-    cluster = Cluster(size, settings=Settings(spare_delay_us=DELAY_US))
+    cluster = RaftCluster(size, settings=Settings(spare_delay_us=DELAY_US))
     cluster.elect(1)
     cluster.propose(1)
     cluster.deliver()

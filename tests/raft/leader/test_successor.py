@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.raft.cluster import Cluster
+from tests.raft.cluster import RaftCluster
 
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import InstallSnapshot
@@ -23,7 +23,7 @@ def successor(cluster):
 def test_cut_off_server_is_no_successor():
     # A server that has just ended still counts as in touch for an election timeout. A leader that
     # is ending too would wait for it in vain.
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     cluster.elect(1)
     cluster.run(HEARTBEAT)
     cluster.isolate(3)
@@ -41,7 +41,7 @@ def test_cut_off_server_is_no_successor():
 
 
 def test_cut_off_server_is_out_of_touch():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     cluster.elect(1)
     cluster.run(HEARTBEAT)
     assert cluster[1].raft.followers[NodeId(2)].is_in_touch
@@ -52,7 +52,7 @@ def test_cut_off_server_is_out_of_touch():
 def test_server_without_snapshot_is_no_successor():
     # It never stands for election. But its log looked complete to the leader, which chose it again
     # and again, and blocked all writes each time.
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     cluster.elect(1)
     cluster.propose(1)
     cluster.run(3 * HEARTBEAT)
@@ -74,7 +74,7 @@ def test_server_without_snapshot_is_no_successor():
 
 
 def test_transfer_to_cut_off_server_ends():
-    cluster = Cluster(3, settings=PRODUCTION)
+    cluster = RaftCluster(3, settings=PRODUCTION)
     cluster.elect(1)
     cluster.run(HEARTBEAT)
     leader = cluster[1].raft

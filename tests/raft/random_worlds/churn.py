@@ -11,7 +11,7 @@ from __future__ import annotations
 import random
 
 import msgspec
-from tests.raft.cluster import Cluster, Disk, Packet, durable_state
+from tests.raft.cluster import Disk, Packet, RaftCluster, durable_state
 from tests.raft.random_worlds.worlds import SETTINGS, Invariants, State, World, first_disks
 
 from quorate.raft.configuration import Member, NodeId
@@ -44,7 +44,7 @@ class BoundPacket(Packet, frozen=True, kw_only=True):
     data_id: str
 
 
-class ChangingCluster(Cluster):
+class ChangingCluster(RaftCluster):
     """A cluster with changing members, whose connections are bound to data directories."""
 
     def __init__(self, size, *, settings, seed, disks):

@@ -14,7 +14,7 @@ import os
 import random
 
 import pytest
-from tests.raft.cluster import Cluster
+from tests.raft.cluster import RaftCluster
 from tests.raft.random_worlds import churn
 from tests.raft.random_worlds.worlds import SETTINGS, World, first_disks
 from tests.support.soak import new_seeds
@@ -31,7 +31,7 @@ STEPS = 5000
 @pytest.mark.parametrize("kind", SETTINGS)
 def test_random_worlds(kind, size, start, seed):
     rng = random.Random(f"{kind} {size} {start} {seed}")
-    cluster = Cluster(
+    cluster = RaftCluster(
         size,
         settings=SETTINGS[kind],
         seed=seed,

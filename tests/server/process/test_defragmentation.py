@@ -1,7 +1,7 @@
 """When a server defragments, and that its process shrinks."""
 
 import pytest
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 from tests.support.eventually import eventually
 
 from quorate.server.process.defragmentation import MemoryUse, RunSchedule
@@ -69,7 +69,7 @@ def test_futile_runs_become_rare_while_data_comes_and_goes():
 def test_process_follows_the_data_down(tmp_path):
     """A node of 256 MiB died with 10 MiB of data: each batch left a few records in every pool."""
     options = ("--memory=256MiB", "--command-timeout-s=60")
-    with Cluster(tmp_path, nodes=1, serve_options=options) as cluster:
+    with ProcessCluster(tmp_path, nodes=1, serve_options=options) as cluster:
         cluster.start()
         with cluster.redis(1) as client:
             for size in (470, 440, 410, 380, 350, 320, 290, 260, 800, 20_000):
@@ -88,7 +88,7 @@ def test_process_follows_the_data_down(tmp_path):
 @pytest.mark.parametrize("mebibytes", [100, 300])
 @pytest.mark.fresh_processes
 def test_purge_returns_an_excess_that_is_tolerated(tmp_path, mebibytes):
-    with Cluster(tmp_path, nodes=1, serve_options=["--memory=4GiB"]) as cluster:
+    with ProcessCluster(tmp_path, nodes=1, serve_options=["--memory=4GiB"]) as cluster:
         cluster.start()
         with cluster.redis(1) as client:
             for number in range(mebibytes):
@@ -108,7 +108,7 @@ def test_purge_returns_an_excess_that_is_tolerated(tmp_path, mebibytes):
 def test_install_returns_the_pages_of_the_old_state(tmp_path):
     """Short values cannot reuse the memory of long ones, so the process held room for both."""
     options = ("--memory=4GiB", "--max-raft-state=16MiB", "--command-timeout-s=60")
-    with Cluster(tmp_path, serve_options=options) as cluster:
+    with ProcessCluster(tmp_path, serve_options=options) as cluster:
         cluster.start()
         leader, follower = cluster.leader(), cluster.followers()[0]
         with cluster.redis(leader) as client:

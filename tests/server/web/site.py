@@ -6,7 +6,7 @@ import http.client
 import json
 from typing import NamedTuple
 
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 from tests.support.eventually import HANG_S, eventually
 
 from quorate.client.core.coordination.scripts import LOCK_SCRIPT, NAMES_KEY
@@ -66,7 +66,7 @@ def encoded(data):
 
 @contextlib.contextmanager
 def running_cluster(directory, *, nodes=3, serve_options=()):
-    with Cluster(directory, nodes=nodes, serve_options=serve_options) as cluster:
+    with ProcessCluster(directory, nodes=nodes, serve_options=serve_options) as cluster:
         cluster.local.add_http_ports()
         cluster.start()
         for node in cluster.nodes:

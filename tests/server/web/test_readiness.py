@@ -4,7 +4,7 @@ from contextlib import ExitStack
 
 import pytest
 from tests.server.web.site import port_of, running_cluster
-from tests.support.cluster import Cluster
+from tests.support.cluster import ProcessCluster
 from tests.support.eventually import eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
@@ -53,7 +53,7 @@ def test_full_node_is_not_ready_and_takes_no_order(tmp_path):
 
 
 def test_alive_while_it_waits_for_its_cluster(tmp_path):
-    with Cluster(tmp_path, nodes=2) as cluster:
+    with ProcessCluster(tmp_path, nodes=2) as cluster:
         cluster.local.add_http_ports()
         cluster.local.start_node(1)
         port = port_of(cluster)

@@ -4,7 +4,7 @@ import random
 from types import SimpleNamespace
 
 import pytest
-from tests.simulation.cluster import MS, started, value_at
+from tests.simulated_clusters.cluster import MS, started, value_at
 
 from quorate.client.core.clerk.transactions import TransactionRun
 from quorate.client.core.feeds.commands import create_feed

@@ -3,7 +3,7 @@
 import random
 
 import pytest
-from tests.simulation.cluster import MS, SECOND, settings, started
+from tests.simulated_clusters.cluster import MS, SECOND, settings, started
 
 from quorate.raft.settings import Settings
 from quorate.simulator.settings import RunOptions

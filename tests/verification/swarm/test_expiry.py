@@ -3,7 +3,7 @@
 import random
 
 import pytest
-from tests.simulation.cluster import MS, SECOND, settings, term_of, value_at
+from tests.simulated_clusters.cluster import MS, SECOND, settings, term_of, value_at
 
 from quorate.raft.settings import Settings
 from quorate.simulator.cluster import SimulatedCluster

@@ -1,7 +1,7 @@
 """A pipeline's executed commands must form a prefix."""
 
 import pytest
-from tests.simulation.cluster import started
+from tests.simulated_clusters.cluster import started
 
 from quorate.simulator.checks.history import History, Writer
 from quorate.simulator.settings import RunOptions

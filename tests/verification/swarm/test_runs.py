@@ -5,8 +5,8 @@ from functools import cache
 
 import msgspec
 import pytest
-from tests.faults.plants import raft_plants, storage_plants
-from tests.simulation.cluster import started
+from tests.planted_bugs.plants import raft_plants, storage_plants
+from tests.simulated_clusters.cluster import started
 from tests.support.soak import new_seeds
 
 from quorate.kv.catalogue import COMMANDS

@@ -2,7 +2,7 @@
 
 import pytest
 from msgspec.structs import replace
-from tests.simulation.cluster import MS, SECOND, settings, started
+from tests.simulated_clusters.cluster import MS, SECOND, settings, started
 
 from quorate.node.cluster.levels import ClusterLevel
 from quorate.raft.settings import Settings

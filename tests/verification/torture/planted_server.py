@@ -13,5 +13,7 @@ SERVE_OPTIONS = {"timed_out_write_not_executed": ["--command-timeout-s=0.2"]}
 if __name__ == "__main__":
     module, _, bug = sys.argv.pop(1).partition(":")
     sys.argv += SERVE_OPTIONS.get(bug, [])
-    getattr(importlib.import_module(f"tests.faults.plants.{module}"), bug)(pytest.MonkeyPatch())
+    getattr(importlib.import_module(f"tests.planted_bugs.plants.{module}"), bug)(
+        pytest.MonkeyPatch()
+    )
     run()

@@ -4,10 +4,7 @@ import re
 from functools import partial
 
 import pytest
-from tests.faults.planted_bugs import describe_failure
-from tests.faults.plants import raft_plants, replica_plants, snapshot_plants
-from tests.faults.plants import scenario_plants as plants
-from tests.scenarios import (
+from tests.incidents import (
     test_clocks,
     test_elections,
     test_failover,
@@ -18,6 +15,9 @@ from tests.scenarios import (
     test_stalled_disk,
     test_torn_vote,
 )
+from tests.planted_bugs.catalogue import describe_failure
+from tests.planted_bugs.plants import raft_plants, replica_plants, snapshot_plants
+from tests.planted_bugs.plants import scenario_plants as plants
 
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
@@ -107,7 +107,7 @@ BUGS = [
 @pytest.mark.long
 @pytest.mark.parametrize(("plant", "symptom", "scenario"), BUGS)
 def test_scenario_finds_its_bug(plant, symptom, scenario):
-    # `tests/scenarios` checks that the scenario passes without the bug.
+    # `tests/incidents` checks that the scenario passes without the bug.
     failure = describe_failure(plant, scenario)
     assert failure is not None
     assert re.search(symptom, failure)

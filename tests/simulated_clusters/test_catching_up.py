@@ -9,8 +9,8 @@ Here the leader keeps its log for a while for followers that receive a snapshot.
 
 import msgspec
 import pytest
-from tests.simulation.cluster import MS, SECOND
-from tests.simulation.snapshot_cluster import VICTIM, SnapshotCluster, has_applied
+from tests.simulated_clusters.cluster import MS, SECOND
+from tests.simulated_clusters.snapshot_cluster import VICTIM, SnapshotCluster, has_applied
 
 from quorate.node.settings import NodeSettings
 from quorate.raft.settings import Settings

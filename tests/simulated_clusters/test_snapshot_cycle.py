@@ -12,8 +12,8 @@ from collections import Counter
 from typing import NamedTuple
 
 import pytest
-from tests.simulation.cluster import MS
-from tests.simulation.snapshot_cluster import VICTIM, SnapshotCluster, has_applied
+from tests.simulated_clusters.cluster import MS
+from tests.simulated_clusters.snapshot_cluster import VICTIM, SnapshotCluster, has_applied
 from tests.support.soak import new_seeds
 
 

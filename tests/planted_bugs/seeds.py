@@ -1,6 +1,6 @@
 """The seed on which a planted bug is found, by the bug's id; seed 1 if it is not listed.
 
-`.venv/bin/python -m tests.faults ID` finds another seed and prints the line for this table.
+`.venv/bin/python -m tests.planted_bugs ID` finds another seed and prints the line for this table.
 """
 
 SEEDS = {

@@ -1,7 +1,7 @@
 """After a failover or a restart, a server has all data, and each write once."""
 
 import pytest
-from tests.simulation.cluster import MS, SECOND, settings, started, value_at
+from tests.simulated_clusters.cluster import MS, SECOND, settings, started, value_at
 
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings

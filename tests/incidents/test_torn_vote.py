@@ -13,7 +13,7 @@ one.
 import random
 
 import pytest
-from tests.simulation.cluster import MS, settings
+from tests.simulated_clusters.cluster import MS, settings
 
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import RequestVote

@@ -1,7 +1,7 @@
 """Replies to writes that were forwarded to another node, or may have been."""
 
 import pytest
-from tests.simulation.cluster import LIMITS, MS, SECOND, settings, started, value_at
+from tests.simulated_clusters.cluster import LIMITS, MS, SECOND, settings, started, value_at
 
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.settings import Settings

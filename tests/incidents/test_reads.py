@@ -15,7 +15,7 @@ on meanwhile, so that it can notice the pause, or stood still.
 """
 
 import pytest
-from tests.simulation.cluster import MS, SECOND, settings, started
+from tests.simulated_clusters.cluster import MS, SECOND, settings, started
 
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.settings import Settings

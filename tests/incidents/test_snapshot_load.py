@@ -15,7 +15,7 @@ afterwards it has the same state as the others.
 from itertools import product
 
 import pytest
-from tests.simulation.cluster import MS, SECOND, settings, started, value_at
+from tests.simulated_clusters.cluster import MS, SECOND, settings, started, value_at
 
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings

@@ -12,7 +12,7 @@ next start removes the unfinished segment; with free space the node then catches
 """
 
 import pytest
-from tests.simulation.cluster import MS, TIMEOUT, settings, started, value_at
+from tests.simulated_clusters.cluster import MS, TIMEOUT, settings, started, value_at
 
 from quorate.replica.settings import SnapshotSettings
 from quorate.verification.swarm.rare_events import count_rare_events

@@ -3,9 +3,9 @@
 from functools import cache
 
 import pytest
-from tests.faults.planted_bugs import BUGS, FORGOTTEN
-from tests.faults.plants import snapshot_plants
-from tests.simulation.test_snapshot_cycle import (
+from tests.planted_bugs.catalogue import BUGS, FORGOTTEN
+from tests.planted_bugs.plants import snapshot_plants
+from tests.simulated_clusters.test_snapshot_cycle import (
     OWN_ENTRIES,
     fail_at_each_operation,
     run_deposed_leader,
@@ -86,7 +86,8 @@ def test_planted_bug_is_found(bug_id):
     failure = bug.failure_on(bug.seed)
     assert bug.is_found_by(failure), (
         f"seed {bug.seed} ends with {failure}, not with {bug.symptom!r}. If a change of the "
-        f"product has changed the run, find another seed: .venv/bin/python -m tests.faults {bug_id}"
+        f"product has changed the run, find another seed: "
+        f".venv/bin/python -m tests.planted_bugs {bug_id}"
     )
 
 

@@ -12,8 +12,8 @@ Ongaro, "bug in single-server membership changes", 2015, in a cluster of four:
 """
 
 import pytest
-from tests.faults.plants import membership_plants
-from tests.raft.cluster import Cluster
+from tests.planted_bugs.plants import membership_plants
+from tests.raft.cluster import RaftCluster
 
 from quorate.raft.configuration import ChangeRefusal, NodeId
 from quorate.raft.entry import Entry
@@ -62,7 +62,7 @@ def has_committed_write(cluster, node):
 def test_early_change_makes_two_majorities():
     with pytest.MonkeyPatch.context() as patches:
         membership_plants.change_before_first_commit(patches)
-        cluster = Cluster(4, settings=PRODUCTION)
+        cluster = RaftCluster(4, settings=PRODUCTION)
         assert isinstance(run_script(cluster), Entry)
         assert has_committed_write(cluster, 2)
         assert cluster[1].raft.is_leader
@@ -71,6 +71,6 @@ def test_early_change_makes_two_majorities():
 
 
 def test_early_change_is_refused():
-    cluster = Cluster(4, settings=PRODUCTION)
+    cluster = RaftCluster(4, settings=PRODUCTION)
     assert run_script(cluster) is ChangeRefusal.TERM_NOT_COMMITTED
     assert not has_committed_write(cluster, 2), "two of four are no majority"

@@ -15,7 +15,7 @@ import re
 from pathlib import Path
 
 import pytest
-from tests.simulation.cluster import MS, SECOND, started
+from tests.simulated_clusters.cluster import MS, SECOND, started
 
 import quorate
 

@@ -2,7 +2,7 @@
 
 import random
 
-from tests.simulation.cluster import MS, value_at
+from tests.simulated_clusters.cluster import MS, value_at
 
 from quorate.client.core.settings import ClerkSettings
 from quorate.kv.reads import read

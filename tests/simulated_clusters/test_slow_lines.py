@@ -8,7 +8,7 @@ import itertools
 
 import pytest
 from tests.node.memory_cluster import encode
-from tests.simulation.cluster import SECOND, TIMEOUT, settings, started
+from tests.simulated_clusters.cluster import SECOND, TIMEOUT, settings, started
 
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.core import Raft

@@ -1,7 +1,7 @@
 """Servers that are cut off in part or for a while, and what they do to the leader."""
 
 import pytest
-from tests.simulation.cluster import SECOND, TIMEOUT, settings, started, term_of, value_at
+from tests.simulated_clusters.cluster import SECOND, TIMEOUT, settings, started, term_of, value_at
 
 from quorate.protocol.replies import ErrorReply
 from quorate.raft.settings import Settings

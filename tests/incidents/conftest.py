@@ -1,9 +1,9 @@
 """Failures that other systems had, as scenarios that a cluster of this one has to survive.
 
 Each scenario starts with its story: the system, the failure, the source, and how this cluster
-behaves instead. Then whole nodes go through it, in virtual time (`tests/simulation/cluster.py`), or
-as real processes where the operating system matters. `tests/faults/test_found_by_scenarios.py`
-checks that the scenarios notice the failures.
+behaves instead. Then whole nodes go through it, in virtual time, or as real processes where the
+operating system matters. `tests/planted_bugs/test_found_by_scenarios.py` checks that the scenarios
+notice the failures.
 
  1. A node that rejoins, or is cut off in part, deposes the leader: test_elections.py
  2. With PreVote, a node of a lower term never learns the new one: test_elections.py,
@@ -16,7 +16,7 @@ checks that the scenarios notice the failures.
  7. All data is lost at every failover, because a new leader starts empty: test_failover.py
  8. A crash comes between applying and recording what was applied: test_failover.py
  9. A node is restarted while it loads a snapshot: test_snapshot_load.py,
-    simulation/test_snapshot_cycle.py
+    simulated_clusters/test_snapshot_cycle.py
 10. A full disk is freed again: test_full_disk.py, server/test_server.py
 11. A vote is torn: test_torn_vote.py, storage/test_wal_crash.py
 12. Two nodes are started with the same id (moby/swarmkit#1148, logcabin/logcabin#195):

@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from tests.scenarios import conftest
+from tests.incidents import conftest
 
 FOLDER = Path(__file__).parent
 LISTED = re.findall(r"^ ?\d+\. .*(?:\n    .*)*", conftest.__doc__, re.MULTILINE)

@@ -3,7 +3,7 @@
 import argparse
 import sys
 
-from tests.faults.planted_bugs import BUGS
+from tests.planted_bugs.catalogue import BUGS
 
 
 def passes(run, seed):
@@ -16,7 +16,7 @@ def passes(run, seed):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="python -m tests.faults", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.planted_bugs", description=__doc__)
     parser.add_argument("bug", help="its id, as in the names of the tests", metavar="ID")
     parser.add_argument("--seeds", type=int, default=200, help="how many seeds are tried")
     parser.add_argument("--all", action="store_true", help="try them all, and count")
@@ -37,7 +37,7 @@ def main():
         sys.exit(f"none of {options.seeds} seeds ends with {bug.symptom!r}")
     if options.all:
         print(f"found on {len(found)} of {options.seeds} seeds")
-    print(f'tests/faults/seeds.py:\n    "{bug.id}": {found[0]},')
+    print(f'tests/planted_bugs/seeds.py:\n    "{bug.id}": {found[0]},')
 
 
 if __name__ == "__main__":

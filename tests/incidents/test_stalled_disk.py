@@ -11,7 +11,7 @@ Sessions expire by cluster time, which no single server determines.
 """
 
 import pytest
-from tests.simulation.cluster import MS, SECOND, TIMEOUT, settings, started, term_of
+from tests.simulated_clusters.cluster import MS, SECOND, TIMEOUT, settings, started, term_of
 
 from quorate.replica.settings import SessionLimits
 

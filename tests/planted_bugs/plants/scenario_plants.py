@@ -1,4 +1,4 @@
-"""Bugs that other systems had; `tests/scenarios` tells their stories."""
+"""Bugs that other systems had; `tests/incidents` tells their stories."""
 
 import contextlib
 

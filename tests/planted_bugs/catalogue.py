@@ -11,7 +11,7 @@ from functools import cache, partial
 from typing import NamedTuple
 
 import pytest
-from tests.faults.plants import (
+from tests.planted_bugs.plants import (
     client_plants,
     collection_plants,
     coordination_plants,
@@ -28,7 +28,7 @@ from tests.faults.plants import (
     transaction_plants,
     user_plants,
 )
-from tests.faults.seeds import SEEDS
+from tests.planted_bugs.seeds import SEEDS
 from tests.raft.random_worlds import churn
 
 from quorate.lab import suite
