@@ -14,7 +14,6 @@ from quorate.protocol.replies import ErrorReply
 from quorate.raft.core import Raft
 from quorate.raft.messages import AppendEntries
 from quorate.simulator.cluster import address_of
-from quorate.simulator.machines import slow_line
 from quorate.verification.swarm.workloads.appends import LargeValuesClient
 from quorate.verification.swarm.workloads.base import ClientSetup
 
@@ -64,7 +63,8 @@ def test_large_values_cost_no_leader(monkeypatch, nodes, mbit_per_s):
 @pytest.mark.long
 @pytest.mark.interpreted
 def test_without_pieces_they_do(monkeypatch):
-    monkeypatch.setattr(slow_line, "FEATURES", ())
+    monkeypatch.setattr("quorate.wire.peer_link.LARGE_MESSAGE_BYTES", 100 * MEGABYTE)
+    monkeypatch.setattr("quorate.wire.peer_link.is_large_message", lambda _message: False)
     monkeypatch.setattr(Raft, "sign_of_life", lambda *_arguments: None)
     leaders, copies = count_leaders_and_copies(monkeypatch, 3, 10)
     assert leaders > 1 or copies > 1
