@@ -4,7 +4,7 @@ import pytest
 from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.node.parts import PARTS
-from quorate.node.requests.pending import PendingRequests
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.turn import SPARE_TIMERS, NodePart
 from quorate.replica.outcomes import ReadReady
 
@@ -85,7 +85,7 @@ def test_dropping_numbered_timers_spares_the_others(cluster, part):
 
 
 def test_a_read_index_is_reported_once_unless_it_is_cancelled(cluster, part):
-    reads, reported = part.parts.get(PendingRequests).reads, []
+    reads, reported = part.parts.get(InFlight).reads, []
     cancelled, kept = reads.request_index(reported.append), reads.request_index(reported.append)
     reads.cancel(cancelled)
     part.set_timer(cluster.now + 1)  # causes a turn

@@ -1,6 +1,6 @@
 """Looks up each request's command, has the `Authorizer` check it, and runs it.
 
-A request is queued in an open transaction, answered locally, or passed to `PendingRequests` if it
+A request is queued in an open transaction, answered locally, or passed to `Admission` if it
 needs other nodes. A blocking request becomes a `Waiter` with a deadline, and is passed to
 `BlockedClients`.
 
@@ -28,9 +28,11 @@ from quorate.node.monitoring.log_lines import RetryNotice
 from quorate.node.monitoring.meter import Meter
 from quorate.node.pubsub.commands import check_while_subscribed, continue_subscribing
 from quorate.node.redis_cluster.shard import SingleShard
+from quorate.node.requests.admission import Admission
+from quorate.node.requests.condition import Condition
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.requests.node_command import Barrier, NodeCommand, NodeContext
 from quorate.node.requests.parser import Arguments, Parser, check_queued
-from quorate.node.requests.pending import PendingRequests
 from quorate.node.serving import LOADING, Shedding
 from quorate.node.tracking.trackers import Trackers, with_tracker
 from quorate.node.traits import Trait
@@ -56,7 +58,9 @@ class Dispatcher(NodePart):
         self._shard = parts.get(SingleShard)
         self._is_cluster_enabled = parts.settings.is_cluster_enabled
         self._waits = parts.get(WaitList)
-        self._pending = parts.get(PendingRequests)
+        self._admission = parts.get(Admission)
+        self._condition = parts.get(Condition)
+        self._in_flight = parts.get(InFlight)
         self._blocked = parts.get(BlockedClients)
         self._trackers = parts.get(Trackers)
         self._memory = parts.get(ConnectionTable).memory
@@ -78,7 +82,7 @@ class Dispatcher(NodePart):
 
     def read_requests(self, connection: Connection, now: int) -> None:
         """Handles parsed requests, as many as the connection's limits allow."""
-        self._pending.begin_chunk()
+        self._in_flight.begin_chunk()
         while connection.unread and (
             not connection.is_full
             or (
@@ -298,18 +302,18 @@ class Dispatcher(NodePart):
             if barrier is None and self._replica.tasks.is_busy:  # the reply may have any size
                 barrier = Barrier(request)
         if barrier is not None and barrier.finish is not None:
-            self._pending.begin_chunk()  # so that it gets a slot of its own
+            self._in_flight.begin_chunk()  # so that it gets a slot of its own
         tracker = connection.state.tracker
         if tracker is not None:
             request = with_tracker(request, command, tracker)
-        slot = self._pending.add(connection, request, size=size, now=now)
+        slot = self._admission.add(connection, request, size=size, now=now)
         if tracker is not None and isinstance(request, SessionOperation) and tracker.tracks_reads:
             self._trackers.invalidate_all(tracker)  # its reply may be an old, stored one
         slot.measure(command, arguments, size)
         if barrier is not None:
             finish = barrier.finish
             on_end = None if finish is None else partial(finish, slot)
-            self._waits.begin_for_reply(slot, on_end, reads_on=self._pending.is_stalled(now))
+            self._waits.begin_for_reply(slot, on_end, reads_on=self._condition.is_stalled(now))
 
     def _block(self, waiter: Waiter, now: int) -> None:
         """Starts a call that may wait for an element. A long call starts once it is parsed."""

@@ -4,9 +4,9 @@ A request takes this path:
 
 1. `OpenConnections` splits a client's bytes into requests.
 2. The `Dispatcher` looks up the command, has it authorized and parsed, and runs it.
-3. If the request needs other nodes, `PendingRequests` submits it, and waits for its outcome or its
-   timeout.
-4. The `Responder` passes the replies to the driver, in request order for each connection.
+3. If the request needs other nodes, `Admission` decides when it begins, or gives it up.
+4. `InFlight` submits it to the replica, and retries it until its outcome is known.
+5. The `Responder` passes the replies to the driver, in request order for each connection.
 """
 
 from itertools import count
@@ -21,8 +21,9 @@ from quorate.node.dispatcher import Dispatcher
 from quorate.node.logins.authorizer import Authorizer
 from quorate.node.logins.logins import Logins
 from quorate.node.monitoring.meter import Meter
+from quorate.node.requests.admission import Admission
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.requests.parser import Parser
-from quorate.node.requests.pending import PendingRequests
 from quorate.node.requests.relayed import Relays
 from quorate.node.turn import NodePart, NodeParts
 from quorate.protocol.replies import Reply
@@ -63,9 +64,10 @@ class Gateway:
 
     def add_request(self, connection_id: int, request: Request, *, size: int, now: int) -> None:
         """Handles a request of a client in this process, which takes up `size` bytes."""
-        pending = self._parts.get(PendingRequests)
-        pending.begin_chunk()
-        pending.add(self._table.by_id[connection_id], request, size=size, now=now)
+        self._parts.get(InFlight).begin_chunk()
+        self._parts.get(Admission).add(
+            self._table.by_id[connection_id], request, size=size, now=now
+        )
 
     def relay_answered(self, ticket: int, reply: Reply) -> None:
         """Handles another member's reply to a command of `GatewayReady.relays`."""

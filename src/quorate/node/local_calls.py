@@ -38,8 +38,8 @@ from quorate.node.calls.requests import Write
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.limits import NodeLimits
 from quorate.node.monitoring.meter import Meter
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.requests.own_session import PendingWrite, SessionUse, SubmittedWrites
-from quorate.node.requests.pending import PendingRequests
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.overload import OVERLOADED, WriteWindow
 from quorate.replica.outcomes import Completed, ReadAnswered, ReadReady, Report
@@ -119,7 +119,7 @@ class LocalCalls(NodePart):
         self._replica: Replica[Any, Any] = parts.replica
         self._tickets = parts.tickets
         self._refusals = parts.get(Meter).refusals
-        self._commands = _LocalCommands(parts.get(PendingRequests), parts.limits)
+        self._commands = _LocalCommands(parts.get(InFlight), parts.limits)
         self._can_submit = False
         self._catch_up: int | None = None  # the number of a read for the commands in doubt
         self._version_read: int | None = None  # the number of a read for the version in force
@@ -322,8 +322,8 @@ class _LocalCommands:
     The commands in the session have the same limits as the requests of one connection.
     """
 
-    def __init__(self, pending: PendingRequests, limits: NodeLimits) -> None:
-        self.session = pending.own_session.sibling(SessionUse.APPLICATION, _mark_reply)
+    def __init__(self, in_flight: InFlight, limits: NodeLimits) -> None:
+        self.session = in_flight.own_session.sibling(SessionUse.APPLICATION, _mark_reply)
         self.session.window = WriteWindow(MIN_IN_FLIGHT)
         self.expired_id: int | None = None
         """The id of an expired session whose commands wait for `resolve_doubts`."""

@@ -27,8 +27,8 @@ from quorate.node.connections.connection import ReplySlot
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import Overview
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.requests.parser import Parser
-from quorate.node.requests.pending import PendingRequests
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
@@ -94,7 +94,7 @@ class DefaultLimit(NodePart):
         elif self._slot is None and now >= self._next_at:
             self._next_at = now + self.parts.limits.command_timeout_us
             command = encode_request(ProposeMaxMemory(self._wanted, self._chosen is None))
-            self._slot = self.parts.get(PendingRequests).add_first(command, now)
+            self._slot = self.parts.get(InFlight).add_first(command, now)
 
     def _decide(self, last_applied: int) -> None:
         if self._is_restored and last_applied < self._index_at_start:
@@ -132,7 +132,7 @@ class CacheUpkeep(NodePart):
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
         self._raft = parts.replica.raft
-        self._writes = parts.get(PendingRequests).node_writes
+        self._writes = parts.get(InFlight).node_writes
         self._counts = parts.get(Meter).keys
         self._overview = parts.get(Overview)
         self._reads: set[int] = set()

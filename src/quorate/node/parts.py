@@ -1,7 +1,7 @@
 """Lists the components (*parts*) of a node with their commands, and builds the command tables.
 
 A new feature needs one line in `PARTS`, usually at the end. `node.turn` explains what a part is.
-A part that requests reads or writes in `submit` belongs ahead of `PendingRequests`.
+A part that requests reads or writes in `submit` belongs ahead of `Admission`.
 """
 
 from quorate.kv import catalogue
@@ -32,9 +32,11 @@ from quorate.node.pubsub.broker import Broker
 from quorate.node.pubsub.commands import SUBSCRIPTIONS
 from quorate.node.redis_cluster.commands import REDIS_CLUSTER
 from quorate.node.redis_cluster.shard import SingleShard
+from quorate.node.requests.admission import Admission
+from quorate.node.requests.condition import Condition
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.requests.node_command import NodeFamily
 from quorate.node.requests.parser import CommandTable
-from quorate.node.requests.pending import PendingRequests
 from quorate.node.requests.reads import ReadQueue
 from quorate.node.requests.relayed import Relays
 from quorate.node.requests.timeouts import Timeouts
@@ -81,7 +83,9 @@ PARTS: dict[type[NodePart], list[NodeFamily]] = {
     Dispatcher: [TRANSACTIONS, SERVER, SETTINGS, INTROSPECTION, DEBUGGING],
     Responder: [],
     Relays: [],
-    PendingRequests: [SESSIONS, STATELESS_TRANSACTIONS],  # after all parts that add to its batch
+    Condition: [],
+    Admission: [],
+    InFlight: [SESSIONS, STATELESS_TRANSACTIONS],  # after all parts that add to its batch
     LocalCalls: [],
     Shedding: [],
     Measuring: [],

@@ -16,7 +16,8 @@ from quorate.node.connection_table import ConnectionTable, WaitList
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.dispatcher import Dispatcher
 from quorate.node.ready import GatewayReady
-from quorate.node.requests.pending import PendingRequests
+from quorate.node.requests.admission import Admission
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.requests.reads import ReadQueue
 from quorate.node.turn import NodePart, NodeParts, Turn
 
@@ -34,7 +35,8 @@ class Responder(NodePart):
         self._connections = table.by_id
         self._active = table.active
         self._dispatcher = parts.get(Dispatcher)
-        self._pending = parts.get(PendingRequests)
+        self._admission = parts.get(Admission)
+        self._in_flight = parts.get(InFlight)
         self._reads = parts.get(ReadQueue)
         self._waits = parts.get(WaitList)
 
@@ -75,7 +77,7 @@ class Responder(NodePart):
         else:
             connection.settle(slot)
             connection.activate()
-            self._pending.write_settled(connection)
+            self._in_flight.write_settled(connection)
 
     def _serve(self, connection: Connection, ready: GatewayReady, now: int) -> None:
         slot = connection.only_ready_read
@@ -85,7 +87,7 @@ class Responder(NodePart):
             return
         is_state_busy = not self._answer_reads(connection, now)
         if connection.backlog:
-            self._pending.begin_backlog(connection, now)
+            self._admission.begin_backlog(connection, now)
         if connection.wait is not None:
             self._waits.end_if_answered(connection, now)
         if connection.unread or connection.final_reply is not None:
@@ -112,7 +114,7 @@ class Responder(NodePart):
             return
         if self._reads.lacks_room_for(connection):
             self._reads.wait_for_room(connection)
-        elif connection.can_progress or self._pending.can_begin_backlog(connection):
+        elif connection.can_progress or self._admission.can_begin_backlog(connection):
             connection.activate()
 
 
@@ -122,13 +124,16 @@ class SettledReplies(NodePart):
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
         self._table = parts.get(ConnectionTable)
-        self._pending = parts.get(PendingRequests)
+        self._admission = parts.get(Admission)
+        self._in_flight = parts.get(InFlight)
         self._responder = parts.get(Responder)
 
     def serve(self, turn: Turn) -> None:
-        if self._pending.has_settled:
+        if self._in_flight.has_settled:
             ready, now = turn.ready, turn.now
-            for slot in self._pending.take_settled():
+            settled = self._in_flight.take_settled()
+            self._admission.note_settled(settled)
+            for slot in settled:
                 self._responder.send_reply(slot, ready, now)
         if self._table.killed:  # by a transaction's local commands; close before later requests
             self._table.close_killed(turn)

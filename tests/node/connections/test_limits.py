@@ -15,7 +15,7 @@ from tests.support.soak import new_seeds
 
 from quorate.node.calls.sizes import pending_bytes
 from quorate.node.limits import NodeLimits
-from quorate.node.requests.pending import PendingRequests
+from quorate.node.requests.in_flight import InFlight
 from quorate.raft.messages import Forward, ReadIndex
 from quorate.replica.settings import SessionLimits
 
@@ -813,7 +813,7 @@ def test_idle_connections_are_small(cluster):
 
 
 def test_a_write_of_the_node_itself_makes_no_cycle_of_references(cluster):
-    slot = without_leader(cluster).node.parts.get(PendingRequests).add_first(b"", cluster.now)
+    slot = without_leader(cluster).node.parts.get(InFlight).add_first(b"", cluster.now)
     assert not slot.connection.is_last(slot)
 
 

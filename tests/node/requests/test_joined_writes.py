@@ -9,7 +9,7 @@ from tests.node.memory_cluster import Cluster, encode
 from quorate.codec.batch import Submission, decode_batch
 from quorate.node.calls.sizes import REQUEST_BYTES
 from quorate.node.limits import NodeLimits
-from quorate.node.requests.pending import MAX_JOINED_BYTES, PendingRequests
+from quorate.node.requests.in_flight import MAX_JOINED_BYTES, InFlight
 from quorate.raft.entry import EntryKind
 from quorate.replica.settings import SessionLimits
 
@@ -117,9 +117,9 @@ def test_joined_size_is_bounded():
     command = encode("SET", "k", "v" * 1000)
     most = MAX_JOINED_BYTES // (1000 + REQUEST_BYTES)
     client.send_raw(command * (3 * most))
-    pending = server.node.parts.get(PendingRequests)
+    in_flight = server.node.parts.get(InFlight)
     server.read_clients()
-    for slot in pending.unanswered:
+    for slot in in_flight.unanswered:
         slots.add(slot)
         assert slot.size <= MAX_JOINED_BYTES
     assert len(slots) >= 3

@@ -5,8 +5,8 @@ from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.kv.formats.entries import LoggedCommand, encode_request
 from quorate.node.limits import NodeLimits
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.requests.node_writes import OUTCOME_UNKNOWN
-from quorate.node.requests.pending import PendingRequests
 from quorate.raft.messages import ForwardAnswer
 from quorate.replica.settings import SessionLimits
 from quorate.wire.announcement import Levels
@@ -21,7 +21,7 @@ def follower_of(cluster):
 
 
 def increment(server, replies):
-    server.node.parts.get(PendingRequests).node_writes.add(
+    server.node.parts.get(InFlight).node_writes.add(
         INCREMENT, lambda reply, _now: replies.append(reply), server.now
     )
     server.has_input = True

@@ -10,7 +10,7 @@ from tests.node.test_local_calls import Letters, call
 from quorate.codec.batch import Submission, decode_batch
 from quorate.embedded.services import machine_service
 from quorate.node.local_calls import CallEnding
-from quorate.node.requests.pending import PendingRequests
+from quorate.node.requests.in_flight import InFlight
 from quorate.protocol.overload import OVERLOADED
 from quorate.raft.entry import EntryKind
 
@@ -140,8 +140,8 @@ def test_writes_that_must_not_be_rejected_are_executed_behind_a_long_queue(node,
 @pytest.mark.parametrize("command", [INCR])
 def test_own_write_is_executed_behind_a_long_queue(node, command):
     node.offer(command, 5, 1.2, [PATIENT])
-    pending = node.server.node.parts.get(PendingRequests)
-    slot = pending.add_own(pending.own_session.queued[0].commands[0], node.cluster.now)
+    in_flight = node.server.node.parts.get(InFlight)
+    slot = in_flight.add_own(in_flight.own_session.queued[0].commands[0], node.cluster.now)
     node.run(7)
     assert slot.reply == b":6001\r\n"
 

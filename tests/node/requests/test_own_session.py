@@ -35,8 +35,10 @@ from quorate.node.monitoring.overview import Overview
 from quorate.node.monitoring.serving_state import ServingState
 from quorate.node.parts import COMMAND_TABLE, PARTS
 from quorate.node.ready import GatewayReady
+from quorate.node.requests.admission import Admission
+from quorate.node.requests.condition import Condition
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.requests.parser import Parser
-from quorate.node.requests.pending import PendingRequests
 from quorate.node.requests.reads import ReadQueue
 from quorate.node.requests.timeouts import Timeouts
 from quorate.node.responder import Responder, SettledReplies
@@ -63,9 +65,11 @@ LIMITS = NodeLimits(own_window=8, retry_delay_us=500)
 SESSION_LIMITS = SessionLimits(ordered_window=10, ttl_ms=20_000)
 KEY = b"k"
 REQUEST_PARTS = {
+    Admission,
+    Condition,
     ConnectionTable,
+    InFlight,
     OpenConnections,
-    PendingRequests,
     ReadQueue,
     Responder,
     SettledReplies,
@@ -493,7 +497,7 @@ def test_abandoned_later_write_is_unknown():
     #    about to end, so the timeout of the first write counts from its arrival.
     world = Quiet()
     world.open()
-    world.parts.get(PendingRequests).leave()
+    world.parts.get(Condition).leave()
     world.read(0)
     world.write(0, b"a")
     world.now += 1000

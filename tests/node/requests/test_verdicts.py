@@ -18,7 +18,15 @@ from quorate.node.connections.stages import MOVES, Stage
 from quorate.node.limits import NodeLimits
 from quorate.node.requests import verdicts
 from quorate.node.requests.patience import Patience
-from quorate.node.requests.verdicts import NodeCondition, Verdict, WaitingRequest, WriteQueue
+from quorate.node.requests.verdicts import (
+    End,
+    Extend,
+    Fate,
+    NodeCondition,
+    Verdict,
+    WaitingRequest,
+    WriteQueue,
+)
 from quorate.protocol.overload import WriteWindow
 
 LIMITS = NodeLimits()
@@ -48,8 +56,12 @@ PATHS = {
 }
 """The moves to each stage in which a kind of request can wait."""
 
-DETACHES = {Verdict.DETACH, Verdict.DETACH_AND_TIME_OUT}
-WAITS = {Verdict.WAIT, Verdict.WAIT_FROM_REPLY, Verdict.WAIT_FROM_THROTTLING}
+WAIT = Extend(NOW, ends_deferral=True)
+TIME_OUT = End(Fate.TIME_OUT, Fate.TIME_OUT)
+TIME_OUTS = {TIME_OUT, TIME_OUT._replace(is_outage=True)}
+REJECTS = {Verdict.REJECT, End(Fate.REJECT, Fate.REJECT)}
+GIVE_UP = End(Fate.TIME_OUT, Fate.REJECT)
+DETACHES = {End(Fate.DETACH, Fate.KEEP), End(Fate.DETACH, Fate.TIME_OUT)}
 
 
 def new_slot(kind=Write, path=(), sender="unnamed", waited=TIMEOUT):
@@ -191,7 +203,7 @@ def check_only_what_no_log_contains_is_rejected_dropped_or_delayed(
     _sender, request, _node, verdict
 ):
     delays = (Verdict.HOLD, Verdict.DEFER, Verdict.WITHHOLD)
-    if verdict in (Verdict.REJECT, Verdict.DROP, Verdict.RETURN, *delays):
+    if verdict in (*REJECTS, Verdict.DROP, Verdict.RETURN, *delays):
         assert request.slot.error(None) == NOT_EXECUTED
 
 
@@ -199,13 +211,12 @@ def check_only_plain_writes_meet_the_rules_for_resends_and_overload(
     _sender, request, _node, verdict
 ):
     if request.slot.kind is not Write:
-        endings = {Verdict.TIME_OUT, Verdict.TIME_OUT_WITH_LANES, Verdict.RETURN}
-        assert verdict in {Verdict.BEGIN} | endings | WAITS
+        assert isinstance(verdict, Extend) or verdict in (Verdict.BEGIN, Verdict.RETURN, *TIME_OUTS)
 
 
 def check_overload_spares_jobs_and_endless_patience(sender, request, _node, verdict):
     if sender in ENDLESS or JOB in request.commands:
-        assert verdict not in (Verdict.REJECT, Verdict.GIVE_UP)
+        assert verdict not in (*REJECTS, GIVE_UP)
 
 
 def check_no_job_and_no_unseen_write_is_withheld(sender, request, _node, verdict):
@@ -218,25 +229,25 @@ def check_only_a_write_that_has_begun_is_detached(_sender, request, _node, verdi
 
 
 def check_a_node_that_shuts_down_extends_no_timeout(_sender, _request, node, verdict):
-    assert not (node.is_leaving and verdict in WAITS)
+    assert not (node.is_leaving and isinstance(verdict, Extend))
 
 
 def check_a_node_that_is_far_behind_keeps_no_begun_request(_sender, request, node, verdict):
     if request.slot.has_begun and not node.waits_for_large_data and not node.is_overloaded:
-        assert verdict is not Verdict.WAIT
+        assert verdict != WAIT
 
 
 def check_a_write_that_could_be_duplicated_gets_an_answer(sender, request, node, verdict):
     """Only a muted write behind it, or large data, is worth the risk."""
     slot = request.slot
-    if sender in RESENDERS and slot.kind is Write and slot.has_begun and verdict is Verdict.WAIT:
+    if sender in RESENDERS and slot.kind is Write and slot.has_begun and verdict == WAIT:
         assert node.moves_large_data or slot.connection.backlog
 
 
 def check_overload_keeps_no_client_that_may_resend_waiting(sender, request, node, verdict):
     is_throttled = request.slot.kind is Write and request.is_lane_overloaded
     if sender in RESENDERS and is_throttled and not node.had_long_stall:
-        assert verdict is not Verdict.WAIT or JOB in request.commands
+        assert verdict != WAIT or JOB in request.commands
 
 
 def check_no_write_enters_the_log_in_a_stall(sender, request, node, verdict):
@@ -245,13 +256,10 @@ def check_no_write_enters_the_log_in_a_stall(sender, request, node, verdict):
         assert verdict is not Verdict.BEGIN
 
 
-def check_an_earlier_restart_still_moves_the_deadline(_sender, request, _node, verdict):
+def check_each_extension_moves_the_deadline(_sender, request, _node, verdict):
     """Otherwise the node would ask for the same verdict for ever."""
-    activity = request.slot.connection.activity
-    if verdict is Verdict.WAIT_FROM_REPLY:
-        assert activity.served_at + TIMEOUT > request.slot.deadline
-    elif verdict is Verdict.WAIT_FROM_THROTTLING:
-        assert activity.throttled_at + TIMEOUT > NOW
+    if isinstance(verdict, Extend):
+        assert verdict.start + TIMEOUT > request.slot.deadline
 
 
 PROMISES = [each for name, each in globals().items() if name.startswith("check_")]
@@ -260,13 +268,15 @@ PROMISES = [each for name, each in globals().items() if name.startswith("check_"
 @pytest.mark.long
 def test_every_verdict_keeps_every_promise():
     situations = all_verdicts()
-    assert {verdict for *_, verdict in situations} == set(Verdict)
+    extensions = {WAIT, Extend(NOW - SECOND)}
+    endings = TIME_OUTS | REJECTS | DETACHES | {GIVE_UP}
+    assert {verdict for *_, verdict in situations} == set(Verdict) | extensions | endings
     for promise in PROMISES:
         for situation in situations:
             promise(*situation)
 
 
-@pytest.mark.parametrize(("logged", "verdict"), [(2**21, Verdict.WAIT), (10, Verdict.TIME_OUT)])
+@pytest.mark.parametrize(("logged", "verdict"), [(2**21, WAIT), (10, TIME_OUT)])
 def test_write_gets_time_for_its_size_on_disk_and_not_in_memory(logged, verdict):
     slot = new_slot(Write, (Q, N, S))
     slot.size = 2**21
@@ -274,7 +284,7 @@ def test_write_gets_time_for_its_size_on_disk_and_not_in_memory(logged, verdict)
         slot, [bytes(logged)], is_slow=False, has_waited_for_debt=False, is_lane_overloaded=False
     )
     idle = next(each for each in all_conditions() if each.waits_for_large_data)
-    assert verdicts.at_deadline(request, Patience(slot), idle) is verdict
+    assert verdicts.at_deadline(request, Patience(slot), idle) == verdict
 
 
 @pytest.mark.parametrize(

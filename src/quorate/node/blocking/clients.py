@@ -53,9 +53,11 @@ from quorate.node.connections.waiter import Source, Waiter
 from quorate.node.logins.authorizer import Authorizer
 from quorate.node.monitoring.overview import Overview
 from quorate.node.monitoring.sources import BlockedCounts
+from quorate.node.requests.admission import Admission
+from quorate.node.requests.condition import Condition
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.requests.node_writes import OUTCOME_UNKNOWN
 from quorate.node.requests.parser import Parser
-from quorate.node.requests.pending import PendingRequests
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.replies import ErrorReply, NullArray, Reply
 from quorate.protocol.status import Statistics
@@ -95,12 +97,14 @@ class BlockedClients(NodePart):
         self._authorizer = parts.get(Authorizer)
         self._table = parts.get(ConnectionTable)
         self._waits = parts.get(WaitList)
-        self._pending = parts.get(PendingRequests)
+        self._admission = parts.get(Admission)
+        self._condition = parts.get(Condition)
+        self._in_flight = parts.get(InFlight)
         self._queues = WaitQueues(parts.interest)
         self.claims = Claims(parts.replica.raft.me, self._queues)
-        self.attempts = Attempts(self._pending.node_writes, parts.get(Statistics))
+        self.attempts = Attempts(self._in_flight.node_writes, parts.get(Statistics))
         self._batch = _NextBatch()
-        self._groups = ReadGroups(self._pending.reads)
+        self._groups = ReadGroups(self._in_flight.reads)
         self._shared = SharedReplies(parts.replica, self._parser)
         self._probes = Probes(parts.replica)
         self._waiters: dict[int, Waiter] = {}  # by connection id
@@ -141,7 +145,7 @@ class BlockedClients(NodePart):
             RefusedError: the waiters would use too much memory.
         """
         connection = waiter.connection
-        if connection.final_reply is not None or self._pending.is_leaving:
+        if connection.final_reply is not None or self._condition.is_leaving:
             _close(connection)
             return
         self._check_memory(waiter)
@@ -185,7 +189,7 @@ class BlockedClients(NodePart):
             return
         is_only_change = (
             self._replica.state.last_applied == raft.last_index
-            and len(self._pending.unanswered) == 1
+            and len(self._in_flight.unanswered) == 1
             and request.count(key) == 1
         )
         if (
@@ -241,7 +245,7 @@ class BlockedClients(NodePart):
         self._queues.remove(waiter)
         self._stop_waiting(waiter.connection, now)
         read = Read(EMPTY_QUERY, partial(self._examine, waiter))
-        slot = self._pending.add(waiter.connection, read, size=REQUEST_BYTES, now=now)
+        slot = self._admission.add(waiter.connection, read, size=REQUEST_BYTES, now=now)
         self._await_read(waiter, slot)
 
     def _await_read(self, waiter: Waiter, slot: ReplySlot) -> None:
@@ -492,7 +496,7 @@ class BlockedClients(NodePart):
         elif (
             outcome.reply == TOO_LATE
             and not waiter.is_closing
-            and self._pending.waits_for_long_command(now)
+            and self._condition.waits_for_long_command(now)
         ):
             self._serve(waiter, waiter.sources[0], 1, now)  # timed out, but nil may be wrong
         elif waiter.is_speculating and _is_wrong_type(outcome.reply):
@@ -544,7 +548,7 @@ class BlockedClients(NodePart):
 
     def _input_ended(self, waiter: Waiter) -> None:
         """Ends the wait of a client whose input has ended. It has probably disconnected."""
-        if waiter.demand.side is not None and not self._pending.is_leaving:
+        if waiter.demand.side is not None and not self._condition.is_leaving:
             waiter.ticket = 0  # so its element is put back
         self._close_soon(waiter)
 
@@ -573,7 +577,7 @@ class BlockedClients(NodePart):
             return
         is_timeout, waiter.is_ending = not waiter.is_ending, True
         if waiter.ticket:
-            if self._replica.is_working(now) and not self._pending.is_leaving:
+            if self._replica.is_working(now) and not self._condition.is_leaving:
                 waiter.attempted_at = now
             if now < self._overdue_at(waiter):
                 self._wait(waiter)

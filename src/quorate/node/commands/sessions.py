@@ -54,6 +54,7 @@ from quorate.node.connections.long_requests import OutgrownError
 from quorate.node.connections.state import ConnectionState
 from quorate.node.logins.authorizer import Authorizer
 from quorate.node.logins.permissions import check_permission
+from quorate.node.requests.admission import Admission
 from quorate.node.requests.node_command import AccessRule, NodeContext, NodeFamily
 from quorate.node.requests.parser import (
     Arguments,
@@ -63,7 +64,6 @@ from quorate.node.requests.parser import (
     not_allowed,
     parse_number,
 )
-from quorate.node.requests.pending import PendingRequests
 from quorate.node.requests.slow_writes import BatchWork
 from quorate.node.traits import Trait
 from quorate.protocol.integers import MAX_TOKEN
@@ -197,7 +197,7 @@ def batch(context: NodeContext) -> SessionOperation:
     """Parses a batch, cutting it short at a slow write, or where its work would fill an entry."""
     parser, state, arguments = context.parser, context.state, context.arguments
     authorizer = context.part(Authorizer)
-    work = BatchWork(context.part(PendingRequests).slow_writes)
+    work = BatchWork(context.part(Admission).slow_writes)
     database = parser.database(state)
     session = parse_number(arguments[1], "session", least=1)
     owner = _owner(state, arguments[2])
@@ -265,7 +265,7 @@ def _cost_of(context: NodeContext, call: Arguments) -> Cost:
         request = context.parse_inner(command, call, longest_argument(call))
     except RefusedError:
         return Cost.QUICK
-    return context.part(PendingRequests).slow_writes.cost_of(request.cost_keys)
+    return context.part(Admission).slow_writes.cost_of(request.cost_keys)
 
 
 def _find_batched(call: Arguments, parser: Parser) -> Definition:

@@ -23,6 +23,8 @@ from quorate.node.connections.input import Wait, WaitReason
 from quorate.node.connections.state import ConnectionState
 from quorate.node.logins.logins import Logins
 from quorate.node.logins.permissions import check_call
+from quorate.node.requests.condition import Condition
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.requests.node_command import (
     Credentials,
     NodeCommand,
@@ -30,7 +32,6 @@ from quorate.node.requests.node_command import (
     needs_cluster,
 )
 from quorate.node.requests.parser import Arguments, Parser
-from quorate.node.requests.pending import PendingRequests
 from quorate.node.traits import Trait
 from quorate.node.turn import NodePart, NodeParts
 from quorate.protocol.levels import Since
@@ -60,7 +61,8 @@ class Authorizer(NodePart):
         self._logins = parts.get(Logins)
         self._known = self._logins.known
         self._wait_list = parts.get(WaitList)
-        self._pending = parts.get(PendingRequests)
+        self._condition = parts.get(Condition)
+        self._in_flight = parts.get(InFlight)
         self._parser = parts.get(Parser)
         self._raft = parts.replica.raft
         self._limits = parts.limits
@@ -222,7 +224,7 @@ class Authorizer(NodePart):
     def _should_outwait(self, connection: Connection, now: int) -> bool:
         """Whether a long command delays the read, and the client can safely wait for its end."""
         return (
-            self._pending.waits_for_long_command(now)
+            self._condition.waits_for_long_command(now)
             and not connection.activity.has_ended
             and not (
                 connection.library.may_resend
@@ -232,7 +234,7 @@ class Authorizer(NodePart):
 
     def _read_users(self, connection: Connection, deadline: int) -> Wait:
         """Requests a read index; returns the wait for it, which the caller has to begin."""
-        ticket = self._pending.reads.request_index(partial(self._users_read, connection))
+        ticket = self._in_flight.reads.request_index(partial(self._users_read, connection))
         return Wait(WaitReason.USERS, deadline, partial(self._cancel_read, ticket))
 
     def _users_read(self, connection: Connection, _ticket: int) -> None:
@@ -247,7 +249,7 @@ class Authorizer(NodePart):
         self._wait_list.end_soon(connection, WaitReason.USERS)
 
     def _cancel_read(self, ticket: int, _now: int) -> None:
-        self._pending.reads.cancel(ticket)
+        self._in_flight.reads.cancel(ticket)
 
     def _timed_out(self, *, is_write: bool) -> RefusedError:
         reply = self.parts.turn.outage_error or (NOT_EXECUTED if is_write else READ_UNAVAILABLE)

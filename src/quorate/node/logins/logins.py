@@ -33,9 +33,9 @@ from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.state import ConnectionState, Login
 from quorate.node.logins.failures import Denials, FailedLogins
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.requests.node_command import Credentials
 from quorate.node.requests.parser import Parser
-from quorate.node.requests.pending import PendingRequests
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since
 from quorate.protocol.status import Statistics
@@ -178,7 +178,7 @@ class Logins(NodePart):
                 self.known.mark_admin_set()
         elif slot is None and turn.can_submit and now >= self._propose_at:
             self._propose_at = now + parts.limits.command_timeout_us
-            self._proposal = parts.get(PendingRequests).add_own(encode_request(change), now)
+            self._proposal = parts.get(InFlight).add_own(encode_request(change), now)
             what = (
                 "with all permissions (--reset-admin)"
                 if change.resets

@@ -29,7 +29,8 @@ from quorate.node.pubsub.delivery import (
     requested_changes,
 )
 from quorate.node.pubsub.subscriber_counts import AbsentNodes, CountWriter
-from quorate.node.requests.pending import PendingRequests
+from quorate.node.requests.condition import Condition
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.sentinel_master import SentinelMaster
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since
@@ -68,16 +69,17 @@ class Broker(NodePart):
         self._meter = parts.get(Meter)
         self._users = parts.get(KnownUsers)
         self._limits = parts.limits.at_level(Since.MESSAGES)  # earlier levels have no subscribers
-        self._pending = parts.get(PendingRequests)
+        self._condition = parts.get(Condition)
+        self._in_flight = parts.get(InFlight)
         self._waits = parts.get(WaitList)
         self._pushes = parts.get(ConnectionTable).memory.pushes
         self._subscribers: dict[int, Subscriber] = {}  # by the id of the connection
         self._delivery = MessageDelivery(self._meter.subscriptions)
         election_timeout_us = parts.settings.raft.election_timeout_us
-        self._absent = AbsentNodes(raft, self._pending.node_writes, election_timeout_us)
+        self._absent = AbsentNodes(raft, self._in_flight.node_writes, election_timeout_us)
         self._counts = CountWriter(
             raft.me,
-            self._pending,
+            self._in_flight,
             self._delivery,
             on_change=self._changed,
             on_loss=partial(self._close_all, "the cluster may no longer count them"),
@@ -120,7 +122,7 @@ class Broker(NodePart):
         """Answers a subscriber's `PING` after all messages that were published before it."""
         subscriber = self._subscribers[connection.id]
         subscriber.unconfirmed += 1
-        self._pending.reads.request_index(partial(self._queue_pong, subscriber, reply))
+        self._in_flight.reads.request_index(partial(self._queue_pong, subscriber, reply))
         self._begin_wait(subscriber, READ_UNAVAILABLE, now)
 
     def _queue_pong(self, subscriber: Subscriber, reply: bytes, _ticket: int) -> None:
@@ -294,7 +296,7 @@ class Broker(NodePart):
 
     def _reason_not_to_serve(self, *, is_refusing: bool) -> str:
         """Returns why the node cannot keep subscribers; empty if it can."""
-        if self._pending.is_leaving:
+        if self._condition.is_leaving:
             return "stopping"
         return self._overview.serving.reason_not_to_serve or (
             "not the leader" if is_refusing else ""

@@ -31,8 +31,8 @@ from quorate.kv.formats.subscriptions import CountSubscribers, DropSubscribers
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.connections.stages import Stage
 from quorate.node.pubsub.delivery import MessageDelivery, Subscriber, SubscriptionChange, leaving
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.requests.node_writes import OUTCOME_UNKNOWN, NodeWrites
-from quorate.node.requests.pending import PendingRequests
 from quorate.protocol.replies import Reply
 from quorate.raft.configuration import NodeId
 from quorate.raft.server_state import ServerState
@@ -75,7 +75,7 @@ class CountWriter:
     def __init__(
         self,
         node: int,
-        pending: PendingRequests,
+        in_flight: InFlight,
         delivery: MessageDelivery,
         *,
         on_change: OnChange,
@@ -84,8 +84,8 @@ class CountWriter:
         self.are_stale = False
         """Whether the table may have rows of this node that match no subscribers."""
         self._node = node
-        self._process = pending.own_session.process
-        self._pending = pending
+        self._process = in_flight.own_session.process
+        self._in_flight = in_flight
         self._delivery = delivery
         self._on_change = on_change
         self._on_loss = on_loss
@@ -192,9 +192,9 @@ class CountWriter:
             )
             write = encode_request(batch.write)
             if counts:
-                batch.slot = self._pending.add_first(write, now)
+                batch.slot = self._in_flight.add_first(write, now)
             else:  # must be retried after any timeout or rejection
-                self._pending.node_writes.add(write, partial(self._cleared, batch), now)
+                self._in_flight.node_writes.add(write, partial(self._cleared, batch), now)
         if batch.write is not None or self._in_log:
             self._in_log.append(batch)
         else:

@@ -72,7 +72,7 @@ class PendingReads:
     """A node's reads that are not confirmed yet.
 
     Args:
-        unanswered: `PendingRequests.unanswered`. A read is removed from it when confirmed.
+        unanswered: `InFlight.unanswered`. A read is removed from it when confirmed.
     """
 
     def __init__(self, parts: NodeParts, unanswered: OrderedDict[ReplySlot, Any]) -> None:

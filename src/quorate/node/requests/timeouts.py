@@ -9,10 +9,12 @@ from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.connections.stages import Stage
 from quorate.node.requests import verdicts
+from quorate.node.requests.admission import Admission
+from quorate.node.requests.condition import Condition
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.requests.patience import Patience
-from quorate.node.requests.pending import PendingRequests
 from quorate.node.requests.relayed import PendingRelay
-from quorate.node.requests.verdicts import Verdict, WriteQueue
+from quorate.node.requests.verdicts import Extend, Fate, Verdict, WriteQueue
 from quorate.node.turn import NodePart, NodeParts, Turn
 
 
@@ -21,10 +23,12 @@ class Timeouts(NodePart):
 
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
-        self._pending = parts.get(PendingRequests)
-        self._unanswered = self._pending.unanswered
-        self._slow_writes = self._pending.slow_writes
-        self._window = self._pending.own_session.window
+        self._admission = parts.get(Admission)
+        self._condition = parts.get(Condition)
+        self._in_flight = parts.get(InFlight)
+        self._unanswered = self._in_flight.unanswered
+        self._slow_writes = self._admission.slow_writes
+        self._window = self._in_flight.own_session.window
         self._shed = parts.get(ConnectionTable).shed
         self._tickets = parts.tickets
         self._timeout_us = parts.limits.command_timeout_us
@@ -42,9 +46,7 @@ class Timeouts(NodePart):
     def deadline(self, now: int) -> int | None:
         if not self._unanswered:
             return None
-        if self._pending.outage_error is not None and any(
-            map(self._cannot_serve, self._unanswered)
-        ):
+        if self._in_flight.reads.has_outage and any(map(self._cannot_serve, self._unanswered)):
             return now  # they started after the others had failed
         return self._due(self._oldest())
 
@@ -60,24 +62,23 @@ class Timeouts(NodePart):
 
     def _reject_late_writes(self, now: int) -> None:
         """Rejects the writes that this pass would submit too late."""
-        pending, queued = self._pending, self._pending.own_session.queued
-        room = pending.own_session.room
+        queued, room = self._in_flight.own_session.queued, self._in_flight.own_session.room
         if not queued or room <= 0:
             return
-        node = pending.condition(now)
+        admission, node = self._admission, self._condition.at(now)
         queue = WriteQueue(self._window, queued[-1].slot.deadline - self._timeout_us)
         late: list[ReplySlot] = []
         for write in queued:
             slot = write.slot
             if slot.stage != Stage.QUEUED:
                 continue
-            verdict = verdicts.in_queue(pending.describe(slot, now), Patience(slot), node, queue)
+            verdict = verdicts.in_queue(admission.describe(slot, now), Patience(slot), node, queue)
             if verdict is Verdict.REJECT:
                 late.append(slot)
             elif (room := room - len(write.commands)) <= 0:
                 break
         for slot in late:
-            pending.reject(slot)
+            admission.reject(slot)
 
     def withhold_data(self, now: int) -> None:
         """Fails the waiting requests. Writes that were already submitted get `UNKNOWN`."""
@@ -87,19 +88,19 @@ class Timeouts(NodePart):
 
     def _expire(self, now: int, outage_error: bytes | None, *, cannot_commit: bool) -> None:
         """Answers requests that have timed out or that this node cannot serve."""
-        pending = self._pending
-        pending.note_condition(now, outage_error)
+        self._condition.note_work(now)
+        self._in_flight.note_outage(has_outage=outage_error is not None)
         if outage_error is not None and self._unanswered:
             for slot in list(self._unanswered):
                 if slot in self._unanswered and self._cannot_serve(slot):
-                    pending.abandon(slot, outage_error)
+                    self._admission.abandon(slot, outage_error)
         elif cannot_commit:
             while self._unanswered:
-                pending.abandon(self._oldest())
+                self._admission.abandon(self._oldest())
         if cannot_commit:
-            pending.node_writes.abandon_all(now)
+            self._in_flight.node_writes.abandon_all(now)
         self._handle_all_overdue(now)
-        pending.abandon_lost_reads()
+        self._in_flight.abandon_lost_reads()
 
     def _expire_all_of(self, connections: dict[int, Connection]) -> None:
         """Answers the requests of these connections, by id, as if they had timed out."""
@@ -108,7 +109,7 @@ class Timeouts(NodePart):
         for slot, request in list(self._unanswered.items()):
             is_concerned = slot.connection.id in connections and slot in self._unanswered
             if is_concerned and not isinstance(request, PendingRelay):
-                self._pending.abandon(slot)
+                self._admission.abandon(slot)
 
     def _cannot_serve(self, slot: ReplySlot) -> bool:
         return verdicts.fails_without_service(slot, finishes_begun=self._finishes_begun)
@@ -119,10 +120,8 @@ class Timeouts(NodePart):
         raise AssertionError("no request is unanswered")
 
     def _due(self, slot: ReplySlot) -> int:
-        pending = self._pending
-        return verdicts.due_at(
-            slot, self._timeout_us, pending.worked_at, is_leaving=pending.is_leaving
-        )
+        node = self._condition
+        return verdicts.due_at(slot, self._timeout_us, node.worked_at, is_leaving=node.is_leaving)
 
     def _handle_all_overdue(self, now: int) -> None:
         while self._unanswered:
@@ -137,38 +136,23 @@ class Timeouts(NodePart):
                 return
 
     def _handle_overdue(self, slot: ReplySlot, now: int) -> None:
-        pending, connection = self._pending, slot.connection
-        arrived_by = now - self._timeout_us
-        match verdicts.at_deadline(
-            pending.describe(slot, now), Patience(slot), pending.condition(now)
-        ):
-            case Verdict.WAIT:
-                pending.restart_timeout(slot, now)
+        request = self._admission.describe(slot, now)
+        verdict = verdicts.at_deadline(request, Patience(slot), self._condition.at(now))
+        if isinstance(verdict, Extend):
+            self._admission.restart_timeout(slot, verdict.start)
+            if verdict.start < now:
+                self._is_unsorted = True
+            if verdict.ends_deferral:
                 self._slow_writes.end_deferral(slot)
-            case Verdict.WAIT_FROM_REPLY:
-                self._restart_earlier(slot, connection.activity.served_at)
-            case Verdict.WAIT_FROM_THROTTLING:
-                self._restart_earlier(slot, connection.activity.throttled_at)
-            case Verdict.REJECT:
-                pending.reject(slot)
-            case Verdict.GIVE_UP:
-                pending.abandon(slot)
-                pending.reject_backlog(connection)
-            case Verdict.DETACH:
-                pending.detach(slot, now)
-            case Verdict.DETACH_AND_TIME_OUT:
-                pending.detach(slot, now)
-                pending.time_out_backlog(connection, arrived_by=arrived_by)
-            case Verdict.TIME_OUT_WITH_LANES:
-                pending.abandon(slot)
-                for each in [slot, *self._slow_writes.waiting]:
-                    pending.time_out_backlog(each.connection, arrived_by=arrived_by)
-            case verdict:
-                assert verdict is Verdict.TIME_OUT
-                pending.abandon(slot)
-                pending.time_out_backlog(connection, arrived_by=arrived_by)
-
-    def _restart_earlier(self, slot: ReplySlot, start: int | None) -> None:
-        assert start is not None
-        self._pending.restart_timeout(slot, start)
-        self._is_unsorted = True
+            return
+        if verdict.request is Fate.REJECT:
+            self._admission.reject(slot)
+        elif verdict.request is Fate.DETACH:
+            self._in_flight.detach(slot, now)
+        else:
+            self._admission.abandon(slot)
+        if verdict.backlog is Fate.REJECT:
+            self._admission.reject_backlog(slot.connection)
+        elif verdict.backlog is Fate.TIME_OUT:
+            for each in [slot, *self._slow_writes.waiting] if verdict.is_outage else [slot]:
+                self._admission.time_out_backlog(each.connection, arrived_by=now - self._timeout_us)

@@ -1,7 +1,7 @@
 """The rule book: decides what happens to a request that has to wait.
 
 Each function takes the request, its client's `Patience` and the node's condition, and changes
-nothing. `pending` and `timeouts` carry out the verdicts. A request that does not wait needs none.
+nothing. `admission` and `timeouts` carry out the verdicts. A request that does not wait needs none.
 The *timeout* is `--command-timeout-s`. In each table, the first row that applies decides.
 
 A client *can wait* if a reply after one more timeout does no harm (`Patience.can_wait`). A plain
@@ -32,29 +32,30 @@ write is *rejectable* unless its client can wait, or the write may hold the only
     it is a session's write                                                  RETURN
     otherwise                                                                WITHHOLD
 
-`at_deadline`: a request's timeout has passed (`due_at`, `keeps_timeout`).
+`at_deadline`: a request's timeout has passed (`due_at`, `keeps_timeout`). The rule either extends
+the timeout, or names the `Fate` of the request and of its backlog.
 
     it is rejectable, and `THROTTLED` by a debt, or by overload without a long stall:
-      for less than a timeout                                                WAIT_FROM_THROTTLING
-      otherwise                                                              REJECT
+      for less than a timeout                                                from the throttling
+      otherwise                                                              REJECT, REJECT
     unless the node is shutting down:
       it has begun or the node waits for a long command, and the working
-        node has served its client within one timeout                        WAIT_FROM_REPLY
+        node has served its client within one timeout                        from that reply
       the node waits for a long command, and a client's request is muted,
-        or that client has neither left nor `may_write_twice`                WAIT
-      the node waits for no long command or the write is its own, and it     WAIT
+        or that client has neither left nor `may_write_twice`                from now
+      the node waits for no long command or the write is its own, and it     from now
         - is in the backlog or `THROTTLED`, or is `HELD` on a working node
         - is or runs with a plain write under overload, and its client can wait
         - has begun on a working node, unless it is a plain write that may be
           resent, or a read that runs with a write
         - has begun, and large data is on its way
       under overload, a plain write that has begun, and no long command delays it in the log:
-        it is not rejectable                                                 DETACH
-        it is `QUEUED`                                                       REJECT
-        otherwise                                                            GIVE_UP
-      a plain write was `SENT`, and the node waits for a long command        DETACH_AND_TIME_OUT
-    a slow write has begun, and the node waits for no long command           TIME_OUT_WITH_LANES
-    otherwise                                                                TIME_OUT
+        it is not rejectable                                                 DETACH, KEEP
+        it is `QUEUED`                                                       REJECT, REJECT
+        otherwise                                                            TIME_OUT, REJECT
+      a plain write was `SENT`, and the node waits for a long command        DETACH, TIME_OUT
+    a slow write has begun, and the node waits for no long command           TIME_OUT, all lanes
+    otherwise                                                                TIME_OUT, TIME_OUT
 
 Overload never rejects a session's operation. Those do not wait behind plain writes, and their
 clients have their own queues and know their deadlines.
@@ -96,7 +97,7 @@ RESEND_UNTIL_US: Final = 5_500_000
 
 
 class Verdict(enum.Enum):
-    """What the node does with a request."""
+    """What the node does with a write that it has not sent."""
 
     BEGIN = enum.auto()
     """It moves on towards the log."""
@@ -110,24 +111,34 @@ class Verdict(enum.Enum):
     """It stays `QUEUED`, so that it gets `NOTEXECUTED` if the outage outlasts its timeout."""
     RETURN = enum.auto()
     """It gets `NOTEXECUTED` at once. Its client tries other nodes, and knows its own deadline."""
-    WAIT = enum.auto()
-    """Its timeout restarts now."""
-    WAIT_FROM_REPLY = enum.auto()
-    """Its timeout restarts at the client's last reply, as the client's own timeout does."""
-    WAIT_FROM_THROTTLING = enum.auto()
-    """Its timeout restarts at the moment when it was throttled."""
     REJECT = enum.auto()
     """It fails with the error for overload, as does its backlog (`shares_rejection`)."""
-    GIVE_UP = enum.auto()
-    """It fails as after a timeout, and its backlog is rejected."""
+
+
+class Fate(enum.Enum):
+    """What happens to an overdue request, or to the backlog behind it."""
+
+    KEEP = enum.auto()
+    REJECT = enum.auto()
+    TIME_OUT = enum.auto()
+    """It gets its `honest_error`. In a backlog, only what arrived a whole timeout ago does."""
     DETACH = enum.auto()
     """It gets `UNKNOWN`, and the node completes it as one of its own writes."""
-    TIME_OUT = enum.auto()
-    """It fails, as do the requests in its backlog that arrived a whole timeout ago."""
-    DETACH_AND_TIME_OUT = enum.auto()
-    """It is detached, and its backlog is treated as for `TIME_OUT`."""
-    TIME_OUT_WITH_LANES = enum.auto()
-    """Like `TIME_OUT`, but for the backlogs of all throttled writes too: this is an outage."""
+
+
+class Extend(NamedTuple):
+    """The timeout restarts at `start`."""
+
+    start: int
+    ends_deferral: bool = False
+
+
+class End(NamedTuple):
+    """The request gets an error. In an outage, all throttled writes share its backlog's fate."""
+
+    request: Fate
+    backlog: Fate
+    is_outage: bool = False
 
 
 class WaitingRequest(NamedTuple):
@@ -289,31 +300,30 @@ def due_at(slot: ReplySlot, timeout_us: int, worked_at: int, *, is_leaving: bool
     return slot.deadline + timeout_us // 2
 
 
-def at_deadline(request: WaitingRequest, client: Patience, node: NodeCondition) -> Verdict:
+def at_deadline(request: WaitingRequest, client: Patience, node: NodeCondition) -> Extend | End:
     """Gives an overdue request more time if there is a reason, and otherwise ends it."""
     slot, served_at = request.slot, client.activity.served_at
     if _is_throttled_by_overload(request, node) and _is_rejectable(request, client, node):
         if node.is_leaving or node.now >= client.activity.throttled_at + node.timeout_us:
-            return Verdict.REJECT
-        return Verdict.WAIT_FROM_THROTTLING
+            return End(Fate.REJECT, Fate.REJECT)
+        return Extend(client.activity.throttled_at)
     if not node.is_leaving:
-        was_served = served_at is not None and slot.deadline < served_at + node.timeout_us
-        if was_served and (slot.has_begun or node.waits_for_long_command):
-            return Verdict.WAIT_FROM_REPLY
+        is_delayed = slot.has_begun or node.waits_for_long_command
+        if is_delayed and served_at is not None and slot.deadline < served_at + node.timeout_us:
+            return Extend(served_at)  # as the client's own timeout does
         if _may_wait(request, client, node):
-            return Verdict.WAIT
+            return Extend(node.now, ends_deferral=True)
     if slot.kind is Write and Stage.QUEUED <= slot.stage <= Stage.SENT and not node.is_leaving:
         if node.is_overloaded and (slot.stage == Stage.QUEUED or not node.waits_for_long_command):
             if not _is_rejectable(request, client, node):
-                return Verdict.DETACH
-            return Verdict.REJECT if slot.stage == Stage.QUEUED else Verdict.GIVE_UP
+                return End(Fate.DETACH, Fate.KEEP)
+            return End(Fate.REJECT if slot.stage == Stage.QUEUED else Fate.TIME_OUT, Fate.REJECT)
         if node.waits_for_long_command and slot.stage == Stage.SENT:
             # A write that shares its entry with a long command is postponed. Without a retry it
             # would never be executed, although it may be the only record of a popped job.
-            return Verdict.DETACH_AND_TIME_OUT
-    if request.is_slow and not node.waits_for_long_command:
-        return Verdict.TIME_OUT_WITH_LANES
-    return Verdict.TIME_OUT
+            return End(Fate.DETACH, Fate.TIME_OUT)
+    is_outage = request.is_slow and not node.waits_for_long_command
+    return End(Fate.TIME_OUT, Fate.TIME_OUT, is_outage)
 
 
 def _is_throttled_by_overload(request: WaitingRequest, node: NodeCondition) -> bool:

@@ -26,8 +26,10 @@ from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.connections.stages import Stage
 from quorate.node.node import Node
+from quorate.node.requests.admission import Admission
+from quorate.node.requests.condition import Condition
+from quorate.node.requests.in_flight import InFlight
 from quorate.node.requests.own_session import PendingWrite
-from quorate.node.requests.pending import PendingRequests
 from quorate.node.requests.session_requests import PendingOperation
 from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.entry import Entry
@@ -78,27 +80,27 @@ def _check_no_difference(name: NodeId, node: Node) -> None:
 
 def _check_requests(node: Node) -> None:
     """Fails if a request has the wrong stage, or memory is counted although none is left."""
-    pending = node.parts.get(PendingRequests)
-    for slot in (*pending.unanswered, *pending.held, *pending.slow_writes.waiting):
-        if slot.stage != (expected := _stage_by_tables(slot, pending)):
+    unanswered, held = node.parts.get(InFlight).unanswered, node.parts.get(Condition).held
+    for slot in (*unanswered, *held, *node.parts.get(Admission).slow_writes.waiting):
+        if slot.stage != (expected := _stage_by_tables(slot, node)):
             raise InvariantError(
                 f"node {node.raft.me} has a request in stage {slot.stage} instead of {expected}"
             )
     table = node.parts.get(ConnectionTable)
-    if pending.unanswered or node.parts.tickets.is_paused:
+    if unanswered or node.parts.tickets.is_paused:
         return
     if (size := table.memory.pending_bytes) and all(each.is_idle for each in table.by_id.values()):
         raise InvariantError(f"node {node.raft.me} counts {size} bytes without a request")
 
 
-def _stage_by_tables(slot: ReplySlot, pending: PendingRequests) -> int:
+def _stage_by_tables(slot: ReplySlot, node: Node) -> int:
     if slot.reply is not None:
         return Stage.ANSWERED
-    if slot in pending.held:
+    if slot in node.parts.get(Condition).held:
         return Stage.HELD
-    if slot in pending.slow_writes.waiting:
+    if slot in node.parts.get(Admission).slow_writes.waiting:
         return Stage.THROTTLED
-    match pending.unanswered[slot]:
+    match node.parts.get(InFlight).unanswered[slot]:
         case None:
             return Stage.BACKLOG
         case PendingWrite(seq=0) | PendingOperation(submissions=0):

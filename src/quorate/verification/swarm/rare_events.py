@@ -25,7 +25,7 @@ from quorate.node.pubsub.broker import Broker
 from quorate.node.pubsub.subscriber_counts import AbsentNodes, CountWriter
 from quorate.node.requests import verdicts
 from quorate.node.requests.own_session import OwnSession
-from quorate.node.requests.verdicts import Verdict
+from quorate.node.requests.verdicts import End, Extend, Fate, Verdict
 from quorate.node.tracking.trackers import Trackers
 from quorate.raft import core
 from quorate.raft.configuration import ChangeRefusal
@@ -79,8 +79,18 @@ def _refuses_session(refusal: Refusal) -> Callable[[Any], bool]:
     return lambda result: result == RefusedSession(refusal)
 
 
-def _verdict(name: str, rule: str, verdict: Verdict) -> RareEvent:
-    return RareEvent(name, verdicts, rule, after=lambda result: result is verdict)
+def _verdict(name: str, rule: str, verdict: Verdict | End) -> RareEvent:
+    return RareEvent(name, verdicts, rule, after=lambda result: result == verdict)
+
+
+def _extension(name: str, *, ends_deferral: bool) -> RareEvent:
+    def is_counted(result: Extend | End) -> bool:
+        return isinstance(result, Extend) and result.ends_deferral == ends_deferral
+
+    return RareEvent(name, verdicts, "at_deadline", after=is_counted)
+
+
+_OUTAGE = End(Fate.TIME_OUT, Fate.TIME_OUT, is_outage=True)
 
 
 RARE_EVENTS = (
@@ -278,15 +288,14 @@ RARE_EVENTS = (
     _verdict("a write is rejected before its deadline", "in_queue", Verdict.REJECT),
     _verdict("a write is withheld in an outage", "without_majority", Verdict.WITHHOLD),
     _verdict("a write is returned in an outage", "without_majority", Verdict.RETURN),
-    _verdict("a timeout restarts", "at_deadline", Verdict.WAIT),
-    _verdict("a timeout restarts at the last reply", "at_deadline", Verdict.WAIT_FROM_REPLY),
-    _verdict("a timeout restarts at the throttling", "at_deadline", Verdict.WAIT_FROM_THROTTLING),
-    _verdict("a write is rejected at its deadline", "at_deadline", Verdict.REJECT),
-    _verdict("a write is given up under overload", "at_deadline", Verdict.GIVE_UP),
-    _verdict("a write is detached under overload", "at_deadline", Verdict.DETACH),
-    _verdict("a write is detached in a stall", "at_deadline", Verdict.DETACH_AND_TIME_OUT),
-    _verdict("a client's request times out", "at_deadline", Verdict.TIME_OUT),
-    _verdict("a slow write times out with its lanes", "at_deadline", Verdict.TIME_OUT_WITH_LANES),
+    _extension("a timeout restarts", ends_deferral=True),
+    _extension("a timeout restarts at the last reply or the throttling", ends_deferral=False),
+    _verdict("a write is rejected at its deadline", "at_deadline", End(Fate.REJECT, Fate.REJECT)),
+    _verdict("a write is given up under overload", "at_deadline", End(Fate.TIME_OUT, Fate.REJECT)),
+    _verdict("a write is detached under overload", "at_deadline", End(Fate.DETACH, Fate.KEEP)),
+    _verdict("a write is detached in a stall", "at_deadline", End(Fate.DETACH, Fate.TIME_OUT)),
+    _verdict("a client's request times out", "at_deadline", End(Fate.TIME_OUT, Fate.TIME_OUT)),
+    _verdict("a slow write times out with its lanes", "at_deadline", _OUTAGE),
     # Queues, messages and caches
     RareEvent(
         "an attempt finds nothing", Claims, "note", lambda _claims, attempt: attempt.was_empty
