@@ -1,29 +1,24 @@
 """Bugs planted in the core of `quorate.Redis`."""
 
+from quorate.client.core.pipelines.batches import LinkBatches
 from quorate.client.core.pipelines.client_state import ClientState
-from quorate.client.core.pipelines.link import CommandLink
+from quorate.client.core.pipelines.requests import LinkRequest
 
 
 def batch_sent_again_with_new_numbers(patches):
-    send_batch = CommandLink._send_batch
+    send_batch = LinkBatches._send_batch
 
-    def renumbering(self, batch):
+    def renumbering(self, batch, now):
         if batch.is_in_doubt:
             batch.seq += 1000
             batch.session.next_seq += 1000
-        send_batch(self, batch)
+        send_batch(self, batch, now)
 
-    patches.setattr(CommandLink, "_send_batch", renumbering)
+    patches.setattr(LinkBatches, "_send_batch", renumbering)
 
 
 def unanswered_batch_called_not_executed(patches):
-    leave = CommandLink._leave
-
-    def without_doubt(self, request, error):
-        leave(self, request, error)
-        request.may_be_executed = False
-
-    patches.setattr(CommandLink, "_leave", without_doubt)
+    patches.setattr(LinkRequest, "may_be_executed", False)
 
 
 def watched_keys_not_sent(patches):

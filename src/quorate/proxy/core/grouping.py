@@ -152,7 +152,7 @@ class RunBuilder:
 
     def note_write(self, request: LinkRequest, *, allows_long_runs: bool) -> None:
         """Allows more scripts in the next run if the node has executed a full run without delay."""
-        if request.is_slow or request.was_split or request.was_delayed or not allows_long_runs:
+        if request.is_slow or request.was_delayed or not allows_long_runs:
             self.max_scripts = FEW_SCRIPTS
         elif self._has_left_scripts:
             self.max_scripts = min(2 * self.max_scripts, MANY_SCRIPTS)

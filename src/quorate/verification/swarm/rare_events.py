@@ -14,7 +14,7 @@ from quorate.client.core.clerk.writes import Writes
 from quorate.client.core.coordination.keeper import LeaseKeeper
 from quorate.client.core.feeds.consumer import Consumer
 from quorate.client.core.feeds.values import ValueReader
-from quorate.client.core.pipelines.link import CommandLink
+from quorate.client.core.pipelines.batches import LinkBatches
 from quorate.codec.batch import Refusal, RefusedSession
 from quorate.compilation import IS_COMPILED
 from quorate.kv.eviction import Evictor, Victims
@@ -304,7 +304,7 @@ RARE_EVENTS = (
     RareEvent("an attempt outlasts its client's wait", Attempts, "discard"),
     RareEvent("a node puts an element back", Attempts, "_put_back"),
     RareEvent("a node reports an element that may be lost", Attempts, "_report_loss"),
-    RareEvent("a client puts an element back", CommandLink, "_add_put_back"),
+    RareEvent("a client puts an element back", LinkBatches, "_add_put_back"),
     RareEvent(
         "a snapshot replaces the state under waiters",
         BlockedClients,

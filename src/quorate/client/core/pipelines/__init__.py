@@ -5,7 +5,7 @@
 - `client_state` turns an application's commands into `requests`. `waiting` does the same for
   blocking commands.
 - A `caller` represents one application connection, and passes each request to a link.
-- A `link` is the core that delivers requests to the cluster and retries them safely. Under
-  `overload`, it rejects the writes that would time out.
+- A `link` is the core that delivers requests, which pass through `stages`. Its `queues` decide when
+  a write starts or is rejected, and its `batches` get the write executed exactly once.
 - `subscriber` is the core for a pub/sub connection, on which a node pushes messages.
 """

@@ -1,12 +1,16 @@
-"""`LinkRequest`, a group of commands that a caller passes to a link."""
+"""`LinkRequest`, a group of commands that a caller passes to a link, and who waits for it."""
 
 import enum
 from collections.abc import Callable, Generator
 from typing import Any, Final, TypeVar
 
-from quorate.client.core.engine.interface import Ticket
+from mypy_extensions import i64
+
+from quorate.client.core.engine.deadlines import DeadlineHeap
+from quorate.client.core.engine.interface import CallOutcome, Ticket
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.errors import is_error
+from quorate.client.core.pipelines.stages import MOVE_BITS, LinkStage
 from quorate.protocol.command_kinds import NODE_COMMANDS
 
 Words = list[bytes]
@@ -94,26 +98,33 @@ class LinkRequest:
         """
 
         # The link maintains the remaining fields.
+        self.stage: i64 = LinkStage.IDLE
         self.ticket: Ticket | None = None
         """Identifies the call; None if no caller is waiting."""
         self.deadline: int | None = None
         self.replies: list[Any] = []
         self.progress_at = 0
         """When the request started, last received a reply, or ended."""
-        self.may_be_executed = False
-        """Whether a failed request may have changed something, or may still do so."""
         self.is_alone = False
         """Whether the request needs its own batch, because a merged batch was rejected."""
-        self.was_split = False
-        """Whether a node has answered only some commands, because of their work or replies."""
         self.was_delayed = False
-        """Whether its replies took long because the cluster is busy, and not because it is far."""
+        """Whether its replies came in parts, or took long because the cluster is busy."""
         self.is_slow = False
         """Whether a node has returned the request as slow, so that it waits in a separate queue."""
 
     @property
     def is_write(self) -> bool:
         return self.repeat is not FREELY
+
+    @property
+    def may_be_executed(self) -> bool:
+        """Whether the request may have changed something, or may still do so."""
+        return self.is_write and self.stage != LinkStage.IDLE
+
+    def move_to(self, stage: i64) -> None:
+        is_legal = self.stage < LinkStage.ANSWERED and MOVE_BITS >> 9 * self.stage + stage & 1 == 1
+        assert is_legal, "this stage cannot follow the present one"
+        self.stage = stage
 
     def shows_service(self, last_reply: object) -> bool:
         """Whether a partitioned node would have been unable to give this reply."""
@@ -122,6 +133,44 @@ class LinkRequest:
         if self.slice_at is not None:
             return not isinstance(last_reply, int)  # a node gives tickets without asking its leader
         return self.commands[-1][0].upper() not in NODE_COMMANDS
+
+
+class LinkCalls:
+    """The requests for whose outcomes a caller, or the link itself, is waiting."""
+
+    def __init__(self) -> None:
+        self.waiting: dict[Ticket, LinkRequest] = {}
+        self.background: dict[LinkRequest, None] = {}
+        """The pops and put-backs that have no caller, and that the link must still resolve."""
+        self.deadlines = DeadlineHeap()
+        self.outcomes: list[CallOutcome] = []
+        self._last_ticket = 0
+
+    @property
+    def has_work(self) -> bool:
+        return bool(self.waiting or self.background)
+
+    def is_wanted(self, request: LinkRequest) -> bool:
+        return request.ticket is not None or request in self.background
+
+    def add(self, request: LinkRequest, now: int, deadline: int | None) -> Ticket:
+        self._last_ticket += 1
+        ticket = request.ticket = Ticket(self._last_ticket)
+        request.progress_at, request.deadline, request.replies = now, deadline, []
+        self.waiting[ticket] = request
+        if deadline is not None:
+            self.deadlines.add(ticket, deadline)
+        return ticket
+
+    def end(self, request: LinkRequest, now: int, result: object, replies: object = None) -> None:
+        """Detaches a request from its caller, and reports `result` unless it is None."""
+        ticket, request.ticket, request.progress_at = request.ticket, None, now
+        assert ticket is not None
+        del self.waiting[ticket]
+        if request.deadline is not None:
+            self.deadlines.discard(ticket)
+        if result is not None:
+            self.outcomes.append(CallOutcome(ticket, result, replies))
 
 
 ResultT = TypeVar("ResultT")
