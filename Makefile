@@ -182,7 +182,7 @@ mutate: $(MUTATE_INSTALLED)  ## list bugs that the tests miss, in a sample of th
 
 coverage: $(INSTALLED)  ## list the core's untested branches
 	$(RUN) coverage run -m pytest --quiet -m "not soak" tests/raft tests/kv tests/replica tests/storage \
-	    tests/node/requests
+	    tests/node/admission tests/node/in_flight
 	$(RUN) coverage report --show-missing --skip-covered
 
 ##@ Measure

@@ -10,8 +10,8 @@ from pathlib import Path
 from scripts.reference import REFERENCE, generated_note
 
 from quorate.kv.definitions.definition import Definition
+from quorate.node.calls.traits import Trait
 from quorate.node.parts import COMMANDS
-from quorate.node.traits import Trait
 
 FOLDER = REFERENCE / "commands"
 NOTE = generated_note("the definitions of the commands")

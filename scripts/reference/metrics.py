@@ -4,8 +4,8 @@ from pathlib import Path
 
 from scripts.reference import REFERENCE, after_written_part
 
+from quorate.node.calls.refusals import LIMITS
 from quorate.node.monitoring.metrics import METRICS
-from quorate.node.refusals import LIMITS
 
 
 def pages() -> dict[Path, str]:

@@ -6,7 +6,7 @@ from tests.classes.versions.nodes import ClassCluster
 from tests.node.memory_cluster import SECOND
 
 from quorate import Replicated, command
-from quorate.node.local_calls import CallEnding
+from quorate.node.features.local_calls import CallEnding
 from quorate.raft.configuration import Configuration
 from quorate.raft.messages import ReplicaReport
 

@@ -16,7 +16,7 @@ from tests.support.soak import new_seeds
 from quorate import Replicated, command, query
 from quorate.classes.host import ClassHost
 from quorate.embedded.services import class_service
-from quorate.node.local_calls import CallEnding, LocalCall
+from quorate.node.features.local_calls import CallEnding, LocalCall
 from quorate.node.upkeep.preferred_leader import LeaderPreference
 from quorate.raft.configuration import Member
 from quorate.raft.messages import InstallSnapshot, StepReport

@@ -14,7 +14,7 @@ from tests.node.memory_cluster import SECOND
 
 from quorate import Replicated, command, query
 from quorate.classes.machine import ClassMachine
-from quorate.node.local_calls import CallEnding
+from quorate.node.features.local_calls import CallEnding
 
 CLOCK = itertools.count()
 

@@ -4,12 +4,12 @@ import asyncio
 import logging
 
 import pytest
+from tests.node.features.test_local_calls import result, started
 from tests.node.memory_cluster import SECOND
-from tests.node.test_local_calls import result, started
 
 from quorate import OutcomeUnknownError
 from quorate.embedded.link import CHECK_PERIOD_S, NodeLink
-from quorate.node.local_calls import LocalCall
+from quorate.node.features.local_calls import LocalCall
 
 
 def linked(server):

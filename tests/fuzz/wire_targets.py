@@ -11,9 +11,9 @@ from tests.fuzz.choices import Choices
 from tests.support.configurations import configuration_of
 
 from quorate.client.connection.ask import parse_status
+from quorate.cluster.peer_rules import refuse_reason
 from quorate.codec.errors import DecodeError
 from quorate.codec.peer import decode_message, encode_message
-from quorate.node.cluster.peer_rules import refuse_reason
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import Membership, NodeId
 from quorate.raft.messages import PeerMessage

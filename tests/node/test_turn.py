@@ -3,8 +3,8 @@
 import pytest
 from tests.node.memory_cluster import SECOND, Cluster
 
+from quorate.node.in_flight.in_flight import InFlight
 from quorate.node.parts import PARTS
-from quorate.node.requests.in_flight import InFlight
 from quorate.node.turn import SPARE_TIMERS, NodePart
 from quorate.replica.outcomes import ReadReady
 

@@ -9,7 +9,7 @@ from tests.kv.redis_server import needs_redis, running_redis
 from tests.node.commands.both import as_dict
 from tests.node.memory_cluster import Cluster
 
-from quorate.node.logins.permissions import MISSING_COMMANDS, MISSING_SUBCOMMANDS
+from quorate.node.features.logins.permissions import MISSING_COMMANDS, MISSING_SUBCOMMANDS
 from quorate.node.parts import COMMANDS
 from quorate.wire.announcement import LEVELS, Levels
 

@@ -18,7 +18,7 @@ from quorate.client.connection.ask import (
     leader_among,
     read_status,
 )
-from quorate.node.cluster.admin_requests import TEMPORARY_CODES, request_conditions
+from quorate.cluster.admin_requests import TEMPORARY_CODES, request_conditions
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
 from quorate.wire.cluster_identity import ClusterIdentity

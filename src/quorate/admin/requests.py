@@ -3,7 +3,7 @@
 The leader replies as soon as a request is in its log, so the request can still be lost if that
 leader fails. `carry_out` therefore retries until a node status shows the result. Each attempt
 carries a *stamp* from the status on which it was based, so an attempt that arrives late has no
-effect (`node.cluster.admin_requests`).
+effect (`cluster.admin_requests`).
 
 The CLI and the web console share this code. Each provides an `AdminChannel` to reach the leader.
 """

@@ -3,7 +3,7 @@
 The operator chooses the cluster id and may reuse it, so the id cannot tell clusters apart. The
 *identity* can: it is a hash of the random ids of the initial members' data directories. Those
 members can compute it without a leader, and no other bootstrap produces the same value.
-`node.cluster.founding` describes how a node learns its origin.
+`cluster.founding` describes how a node learns its origin.
 """
 
 import hashlib

@@ -24,10 +24,10 @@ from quorate.kv.acl.selectors import Selector
 from quorate.kv.acl.users import User, hash_password
 from quorate.kv.errors import RefusedError, printable
 from quorate.node.calls.requests import EMPTY_QUERY, Read, SessionOperation
-from quorate.node.requests.node_command import NodeContext, NodeFamily
-from quorate.node.requests.parser import parse_number
+from quorate.node.calls.traits import Trait
+from quorate.node.definitions.node_command import NodeContext, NodeFamily
+from quorate.node.definitions.parser import parse_number
 from quorate.node.service import Service
-from quorate.node.traits import Trait
 from quorate.protocol.replies import OK, ErrorReply, Reply
 
 _CALLS = NodeFamily("quorate", Trait.ON_DATA)

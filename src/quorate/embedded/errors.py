@@ -7,7 +7,7 @@ from quorate.client.core.errors import (
     SessionExpiredError,
     UnavailableError,
 )
-from quorate.node.local_calls import CallEnding, LocalCall
+from quorate.node.features.local_calls import CallEnding, LocalCall
 
 
 class NodeStoppedError(NotExecutedError):

@@ -20,7 +20,7 @@ from quorate.embedded.caller import ClassT_co, Parameters, ResultT, check_timeou
 from quorate.embedded.errors import describe_outcome, error_of
 from quorate.embedded.link import MAX_LEADER_EVENTS, EventListener, NodeLink, logging_exceptions
 from quorate.embedded.services import EmptyQuery
-from quorate.node.local_calls import CallEnding, LocalCall
+from quorate.node.features.local_calls import CallEnding, LocalCall
 from quorate.runtime.background import in_background
 from quorate.runtime.clock import monotonic_us
 

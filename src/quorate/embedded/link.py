@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final, cast
 from quorate.client.core.errors import CommandError, OutcomeUnknownError
 from quorate.embedded.errors import NodeStoppedError, describe_outcome, error_of
 from quorate.kv.errors import RefusedError
-from quorate.node.local_calls import CallEnding, LocalCall, LocalCalls
+from quorate.node.features.local_calls import CallEnding, LocalCall, LocalCalls
 from quorate.node.node import Node
 from quorate.runtime.clock import monotonic_us
 

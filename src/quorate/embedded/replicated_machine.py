@@ -8,7 +8,7 @@ from typing import Any, Generic, Self, TypeVar, Unpack
 from quorate.client.core.errors import ClerkError
 from quorate.embedded.runner import AdminOptions, NodeRunner
 from quorate.embedded.services import QueryFailure, as_bytes, machine_service
-from quorate.node.local_calls import LocalCall
+from quorate.node.features.local_calls import LocalCall
 from quorate.node.settings import NodeSettings
 from quorate.protocol.status import NodeStatus
 from quorate.replica.state_machine import StateMachine

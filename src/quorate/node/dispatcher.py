@@ -5,38 +5,38 @@ needs other nodes. A blocking request becomes a `Waiter` with a deadline, and is
 `BlockedClients`.
 
 This module never checks for a command by name. Special handling is declared in the command's
-definition: see `requests.node_command` and `node.traits`.
+definition: see `definitions.node_command` and `node.calls.traits`.
 """
 
 from functools import partial
 
 from quorate.kv.definitions.definition import Command, Definition
 from quorate.kv.errors import RefusedError
-from quorate.node.blocking.clients import BlockedClients
+from quorate.node.admission.admission import Admission
+from quorate.node.admission.condition import Condition
 from quorate.node.calls.inner_commands import innermost_name
 from quorate.node.calls.requests import Read, RelayedCommand, Request, SessionOperation, Write
 from quorate.node.calls.sizes import MANY_ARGUMENTS, estimated_bytes, pending_bytes
+from quorate.node.calls.traits import Trait
 from quorate.node.connection_table import ConnectionTable, WaitList
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.input import Wait, WaitReason
 from quorate.node.connections.long_requests import NeedsParseTaskError, ParseTask
 from quorate.node.connections.transactions import QUEUED, Queue
 from quorate.node.connections.waiter import Waiter, deadline_after
-from quorate.node.logins.authorizer import Authorizer
-from quorate.node.logins.logins import MAX_LOGIN_BYTES, Logins
+from quorate.node.definitions.node_command import Barrier, NodeCommand, NodeContext
+from quorate.node.definitions.parser import Arguments, Parser, check_queued
+from quorate.node.features.blocking.clients import BlockedClients
+from quorate.node.features.logins.authorizer import Authorizer
+from quorate.node.features.logins.logins import MAX_LOGIN_BYTES, Logins
+from quorate.node.features.pubsub.commands import check_while_subscribed, continue_subscribing
+from quorate.node.features.redis_cluster.shard import SingleShard
+from quorate.node.features.tracking.trackers import Trackers, with_tracker
+from quorate.node.in_flight.in_flight import InFlight
 from quorate.node.monitoring.log_lines import RetryNotice
 from quorate.node.monitoring.meter import Meter
-from quorate.node.pubsub.commands import check_while_subscribed, continue_subscribing
-from quorate.node.redis_cluster.shard import SingleShard
-from quorate.node.requests.admission import Admission
-from quorate.node.requests.condition import Condition
-from quorate.node.requests.in_flight import InFlight
-from quorate.node.requests.node_command import Barrier, NodeCommand, NodeContext
-from quorate.node.requests.parser import Arguments, Parser, check_queued
-from quorate.node.serving import LOADING, Shedding
-from quorate.node.tracking.trackers import Trackers, with_tracker
-from quorate.node.traits import Trait
 from quorate.node.turn import NodePart, NodeParts
+from quorate.node.upkeep.serving import LOADING, Shedding
 from quorate.protocol.status import Statistics
 from quorate.wire.resp_reply import encode_error
 

@@ -11,20 +11,20 @@ A request takes this path:
 
 from itertools import count
 
+from quorate.node.admission.admission import Admission
 from quorate.node.backup_tasks import BackupResult
-from quorate.node.backups import Backups
 from quorate.node.calls.requests import Request
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.description import first_connection_id
+from quorate.node.definitions.parser import Parser
 from quorate.node.dispatcher import Dispatcher
-from quorate.node.logins.authorizer import Authorizer
-from quorate.node.logins.logins import Logins
+from quorate.node.features.backups import Backups
+from quorate.node.features.logins.authorizer import Authorizer
+from quorate.node.features.logins.logins import Logins
+from quorate.node.in_flight.in_flight import InFlight
+from quorate.node.in_flight.relayed import Relays
 from quorate.node.monitoring.meter import Meter
-from quorate.node.requests.admission import Admission
-from quorate.node.requests.in_flight import InFlight
-from quorate.node.requests.parser import Parser
-from quorate.node.requests.relayed import Relays
 from quorate.node.turn import NodePart, NodeParts
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import Statistics

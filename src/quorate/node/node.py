@@ -15,26 +15,26 @@ from functools import partial
 
 import msgspec
 
+from quorate.cluster.comparison import Comparer
+from quorate.cluster.founding import Founding
+from quorate.cluster.levels import ClusterLevel
+from quorate.cluster.members import Members
+from quorate.cluster.versions import ClusterVersion
 from quorate.kv.acl.users import Users
 from quorate.kv.reads import Query
-from quorate.node.cluster.comparison import Comparer
-from quorate.node.cluster.founding import Founding
-from quorate.node.cluster.levels import ClusterLevel
-from quorate.node.cluster.members import Members
-from quorate.node.cluster.versions import ClusterVersion
+from quorate.node.definitions.parser import CommandTable, Parser
+from quorate.node.features.local_calls import LocalCalls
+from quorate.node.features.logins.logins import KnownUsers
+from quorate.node.features.maxmemory import DefaultLimit
 from quorate.node.gateway import Gateway
-from quorate.node.local_calls import LocalCalls
-from quorate.node.logins.logins import KnownUsers
-from quorate.node.maxmemory import DefaultLimit
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import Overview
 from quorate.node.parts import COMMAND_TABLE, OPERATOR_TABLE, PARTS
 from quorate.node.ready import NodeReady
-from quorate.node.requests.parser import CommandTable, Parser
 from quorate.node.service import TABLE, Service
-from quorate.node.serving import Serving
 from quorate.node.settings import NodeSettings
 from quorate.node.turn import NodeParts
+from quorate.node.upkeep.serving import Serving
 from quorate.protocol.replies import Reply
 from quorate.protocol.status import NodeInfo, NodeStatus, Quarantine, Statistics
 from quorate.raft.core import Raft

@@ -5,9 +5,9 @@ A part that requests reads or writes in `submit` belongs ahead of `Admission`.
 """
 
 from quorate.kv import catalogue
-from quorate.node.backups import BACKUPS, Backups
-from quorate.node.blocking.clients import BlockedClients
-from quorate.node.blocking.commands import BLOCKING
+from quorate.node.admission.admission import Admission
+from quorate.node.admission.condition import Condition
+from quorate.node.admission.timeouts import Timeouts
 from quorate.node.commands.client import CLIENTS
 from quorate.node.commands.cluster import ADMINISTRATION, DISCOVERY
 from quorate.node.commands.config import SETTINGS
@@ -15,39 +15,39 @@ from quorate.node.commands.connection import CONNECTION
 from quorate.node.commands.info import INFORMATION, NodeDescription
 from quorate.node.commands.introspection import INTROSPECTION
 from quorate.node.commands.monitoring import MONITORING, MonitorWatch
-from quorate.node.commands.sentinel import SENTINELS
 from quorate.node.commands.server import DEBUGGING, SERVER
 from quorate.node.commands.sessions import SESSIONS, STATELESS_TRANSACTIONS
 from quorate.node.commands.transactions import TRANSACTIONS
 from quorate.node.connection_table import ConnectionTable, WaitList
+from quorate.node.definitions.node_command import NodeFamily
+from quorate.node.definitions.parser import CommandTable
 from quorate.node.dispatcher import Dispatcher
+from quorate.node.features.backups import BACKUPS, Backups
+from quorate.node.features.blocking.clients import BlockedClients
+from quorate.node.features.blocking.commands import BLOCKING
+from quorate.node.features.local_calls import LocalCalls
+from quorate.node.features.logins.authorizer import Authorizer
+from quorate.node.features.logins.commands import LOGIN, USERS
+from quorate.node.features.logins.logins import Logins
+from quorate.node.features.maxmemory import CacheUpkeep, DefaultLimit
+from quorate.node.features.pubsub.broker import Broker
+from quorate.node.features.pubsub.commands import SUBSCRIPTIONS
+from quorate.node.features.redis_cluster.commands import REDIS_CLUSTER
+from quorate.node.features.redis_cluster.shard import SingleShard
+from quorate.node.features.sentinel.commands import SENTINELS
+from quorate.node.features.sentinel.master import SentinelMaster
+from quorate.node.features.tracking.trackers import Trackers
 from quorate.node.gateway import OpenConnections
-from quorate.node.local_calls import LocalCalls
-from quorate.node.logins.authorizer import Authorizer
-from quorate.node.logins.commands import LOGIN, USERS
-from quorate.node.logins.logins import Logins
-from quorate.node.maxmemory import CacheUpkeep, DefaultLimit
+from quorate.node.in_flight.in_flight import InFlight
+from quorate.node.in_flight.reads import ReadQueue
+from quorate.node.in_flight.relayed import Relays
 from quorate.node.monitoring.measuring import Measuring
-from quorate.node.pubsub.broker import Broker
-from quorate.node.pubsub.commands import SUBSCRIPTIONS
-from quorate.node.redis_cluster.commands import REDIS_CLUSTER
-from quorate.node.redis_cluster.shard import SingleShard
-from quorate.node.requests.admission import Admission
-from quorate.node.requests.condition import Condition
-from quorate.node.requests.in_flight import InFlight
-from quorate.node.requests.node_command import NodeFamily
-from quorate.node.requests.parser import CommandTable
-from quorate.node.requests.reads import ReadQueue
-from quorate.node.requests.relayed import Relays
-from quorate.node.requests.timeouts import Timeouts
 from quorate.node.responder import Responder, SettledReplies
-from quorate.node.sentinel_master import SentinelMaster
-from quorate.node.serving import Serving, ServingWatch, Shedding
-from quorate.node.tracking.trackers import Trackers
 from quorate.node.turn import NodePart, TicketTable, TimerHeap
 from quorate.node.upkeep.cluster import ClientLevel, ClusterUpkeep, VersionUpkeep
 from quorate.node.upkeep.preferred_leader import PreferredLeader
 from quorate.node.upkeep.rulings import Rulings
+from quorate.node.upkeep.serving import Serving, ServingWatch, Shedding
 
 PARTS: dict[type[NodePart], list[NodeFamily]] = {
     # Work left over from the previous turn.

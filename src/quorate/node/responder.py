@@ -12,13 +12,13 @@ A connection with work left stays active for the next turn.
 
 from typing import Final
 
+from quorate.node.admission.admission import Admission
 from quorate.node.connection_table import ConnectionTable, WaitList
 from quorate.node.connections.connection import Connection, ReplySlot
 from quorate.node.dispatcher import Dispatcher
+from quorate.node.in_flight.in_flight import InFlight
+from quorate.node.in_flight.reads import ReadQueue
 from quorate.node.ready import GatewayReady
-from quorate.node.requests.admission import Admission
-from quorate.node.requests.in_flight import InFlight
-from quorate.node.requests.reads import ReadQueue
 from quorate.node.turn import NodePart, NodeParts, Turn
 
 PUSHED_CONNECTIONS: Final = 250

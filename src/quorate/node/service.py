@@ -64,7 +64,7 @@ class Service(msgspec.Struct, frozen=True):
     commands: tuple[Definition, ...] = ()
     """The commands that the port offers a class's clients, besides the operator commands."""
     caller: User | None = None
-    """The user who may send `commands`, but no operator commands; see `node.logins.logins`."""
+    """The user who may send `commands`, but no operator commands; see `features.logins`."""
 
     @property
     def announced(self) -> MachineVersion | None:

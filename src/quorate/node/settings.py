@@ -24,12 +24,12 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
         limits: the limits for this node's clients.
         replica: the limits on uncommitted writes, used if the node supports level 2.
         max_memory: the `maxmemory` that this node proposes as the leader; None to derive it from
-            the voters' memory. See `node.maxmemory`.
+            the voters' memory. See `node.features.maxmemory`.
         levels: the feature levels that this node supports; see `wire.announcement`.
         sentinel_name: an additional service name for Sentinel clients.
         is_named_redis: whether `HELLO` reports the server name as `redis`.
-        is_cluster_enabled: whether the node serves Redis Cluster clients; see `node.redis_cluster`.
-        admin_password: the initial password of the user `default`; see `node.logins.logins`.
+        is_cluster_enabled: whether the node serves Redis Cluster clients.
+        admin_password: the initial password of the user `default`; see `features.logins`.
         resets_admin: whether that user is reset to this password and all permissions.
         compare_period_s: how often this node, as the leader, compares the replicas of a
             `Replicated` class; 0 for never. A key/value cluster uses `compare-period-s` instead.

@@ -17,7 +17,7 @@ a long queue saves none of them. Writes then wait for only a quarter of their ti
 is left to do when the overload ends.
 
 Nothing is rejected early if even the newest write is too late. That is a burst, in which nobody
-gains from a rejection, except a client that would resend a script (`node.requests.verdicts`).
+gains from a rejection, except a client that would resend a script (`node.admission.verdicts`).
 
 **A slow write must not delay the quick writes behind it.** A connection's replies come in order, so
 a session's slow write does not wait at a node that is holding slow writes back. The node answers

@@ -12,7 +12,7 @@ When the majority lags by more than `TARGET_LAG_US`, the leader starts *limiting
 2. The debt ends when the majority is back within that bound. Half of the work that the majority
    applies also repays it, so writes continue however large the backlog is.
 3. Writes that are expected to be slow wait until the debt has ended. This module only reports the
-   debt, to all nodes. Each node holds back its own slow writes (`node.requests.slow_gate`).
+   debt, to all nodes. Each node holds back its own slow writes (`node.admission.slow_gate`).
 4. All other writes continue during a debt, with a *share* of half the majority's speed. A lease
    renewal therefore does not wait for a script. Their work adds to the debt, and they are *paused*
    while they exceed their share.

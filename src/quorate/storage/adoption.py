@@ -3,7 +3,7 @@
 No node loses its vote or an entry that the others may need, and the members stay the same:
 
 1. `choose_state` records the choice in a stopped node's identity, and ends its quarantine.
-2. That node starts. The others hear of the choice, and are quarantined (`node.cluster.comparison`),
+2. That node starts. The others hear of the choice, and are quarantined (`cluster.comparison`),
    so the chosen node becomes the leader, with every committed entry. It takes a snapshot.
 3. Each other node calls `discard_state`. It then starts like a node whose snapshot is lost
    (`restart`, rule 3), and serves nothing until the leader has sent its snapshot.

@@ -79,7 +79,7 @@ LEVELS_WITHOUT_DRAFT = Levels(1, LEVELS.highest)
 """For tests and the simulator, which raise existing clusters to a draft as if it were released."""
 
 COMPARISON = "replica-comparison"
-"""The node compares its replica against each `ReplicaReport` (`node.cluster.comparison`)."""
+"""The node compares its replica against each `ReplicaReport` (`cluster.comparison`)."""
 
 FEATURES = ("pieces", COMPARISON, "clocks")
 """The features of this release.

@@ -54,7 +54,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc=False
         memory_bytes: the sender's memory limit; 0 if unknown.
         has_data: whether the sender has an entry or a snapshot.
         origin: the origin of the sender's cluster. A sender without data may still change it
-            (`node.cluster.founding`).
+            (`cluster.founding`).
         machine: the class that the sender replicates; None for any other state machine.
         is_embedded: whether the sender runs in an application.
         hosts: the IP addresses at which the sender reaches other nodes, and its own unless it

@@ -10,7 +10,7 @@ node, or from a node that has lost its data, is never mistaken for a member's.
           +------------------------+-----------------+---> CLOSED
               refuse(), or the other side refuses or breaks the protocol
 
-The caller decides whether to accept (`node.cluster.peer_rules`), and interprets the messages.
+The caller decides whether to accept (`cluster.peer_rules`), and interprets the messages.
 
 A node sends on the connection that it opened. The receipts for a large message (`pieces`) return on
 that connection, but the answers use the other node's connection, which can fail on its own. So a

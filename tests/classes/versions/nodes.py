@@ -5,7 +5,7 @@ from tests.classes.versions.releases import host_of
 from tests.node.memory_cluster import SECOND, Cluster
 
 from quorate.embedded.services import class_service
-from quorate.node.local_calls import CallEnding, LocalCall
+from quorate.node.features.local_calls import CallEnding, LocalCall
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.wire.announcement import COMPARISON
 

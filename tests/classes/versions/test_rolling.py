@@ -6,13 +6,13 @@ from typing import Annotated
 import pytest
 from tests.classes.versions.nodes import ClassCluster
 from tests.classes.versions.releases import first_release, host_of, second_release, third_release
+from tests.node.features.test_local_calls import Letters, result
 from tests.node.memory_cluster import SECOND, Cluster
-from tests.node.test_local_calls import Letters, result
 
 from quorate import Replicated, command, since
 from quorate.classes.errors import VersionNotInForceError
+from quorate.cluster.versions import REJOIN_WAIT_US
 from quorate.embedded.services import class_service, machine_service
-from quorate.node.cluster.versions import REJOIN_WAIT_US
 from quorate.raft.entry import EntryKind
 from quorate.replica.state_machine import IncompatibleClassError
 

@@ -7,7 +7,7 @@ import pytest
 from tests.embedded.operating.test_backups import new_cluster
 from tests.embedded.shelf import HOOKS, QUICK, Shelf
 from tests.integration.findings.observer import Observer
-from tests.node.test_local_calls import Letters
+from tests.node.features.test_local_calls import Letters
 from tests.support.eventually import eventually
 from tests.support.in_process import quorate
 

@@ -3,7 +3,7 @@
 import pytest
 from tests.node.memory_cluster import SECOND, Cluster
 
-from quorate.node.requests.slow_writes import MAX_WRITES_PER_LANE
+from quorate.node.admission.slow_writes import MAX_WRITES_PER_LANE
 from quorate.replica import sessions
 from quorate.wire.announcement import LEVELS, Levels
 

@@ -1,7 +1,7 @@
 """How a node limits the memory of collections and of their replies."""
 
 import pytest
-from tests.node.logins.test_users import Talk, hold_back, restart
+from tests.node.features.logins.test_users import Talk, hold_back, restart
 from tests.node.memory_cluster import SECOND, Cluster, encode
 
 from quorate.node.limits import NodeLimits

@@ -5,8 +5,8 @@ import pytest
 from quorate.kv.definitions.definition import Family, Returns
 from quorate.node.calls.shown_arguments import shown_arguments
 from quorate.node.calls.sizes import answered_keys
+from quorate.node.definitions.node_command import access_rule_of
 from quorate.node.parts import COMMANDS
-from quorate.node.requests.node_command import access_rule_of
 
 WITH_PASSWORD = [
     name

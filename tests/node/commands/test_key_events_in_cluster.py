@@ -1,8 +1,8 @@
 """`notify-keyspace-events` is set through one node, and holds for the subscribers of all."""
 
 import pytest
+from tests.node.features.tracking.caller import Caller
 from tests.node.memory_cluster import SECOND
-from tests.node.tracking.caller import Caller
 
 
 def test_session_expires_as_spring_session_expects(cluster):

@@ -1,9 +1,9 @@
 """A transaction without a write is a read."""
 
 import pytest
-from tests.node.tracking.caller import Caller
+from tests.node.features.tracking.caller import Caller
 
-from quorate.node.requests.reads import QUICK_REPLY_BYTES
+from quorate.node.in_flight.reads import QUICK_REPLY_BYTES
 from quorate.protocol.levels import Since
 from quorate.wire.announcement import Levels
 

@@ -2,9 +2,9 @@
 
 import lzf
 import pytest
-from tests.node.cluster.test_levels import ask
 from tests.node.connections.test_long_requests import LEVEL_6, started, transact
 from tests.node.memory_cluster import Cluster, encode
+from tests.node.upkeep.test_levels import ask
 from tests.transfer.rdb_bytes import checked, length
 
 from quorate.rdb.writer import dump_list, dump_string

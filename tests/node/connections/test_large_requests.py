@@ -1,8 +1,8 @@
 """Values of many megabytes."""
 
 import pytest
-from tests.node.cluster.test_levels import ask, restart, use_levels
 from tests.node.memory_cluster import LEVEL_1, SECOND, Cluster, encode
+from tests.node.upkeep.test_levels import ask, restart, use_levels
 
 from quorate.node.limits import NodeLimits
 from quorate.raft.messages import AppendEntries

@@ -14,8 +14,8 @@ from tests.node.memory_cluster import Cluster
 from tests.support.soak import new_seeds
 
 from quorate.node.calls.sizes import pending_bytes
+from quorate.node.in_flight.in_flight import InFlight
 from quorate.node.limits import NodeLimits
-from quorate.node.requests.in_flight import InFlight
 from quorate.raft.messages import Forward, ReadIndex
 from quorate.replica.settings import SessionLimits
 

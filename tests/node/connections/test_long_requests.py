@@ -3,8 +3,8 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.node.cluster.test_levels import ask
 from tests.node.memory_cluster import Cluster, encode
+from tests.node.upkeep.test_levels import ask
 from tests.support.slice_timers import EveryPausePoint
 
 from quorate.kv.commands.keys import INTERNAL
@@ -12,9 +12,9 @@ from quorate.kv.formats.entries import LoggedCommand, LoggedTransaction, Watched
 from quorate.node.calls.encoded_calls import EncodedCalls, encode_long_write
 from quorate.node.calls.sizes import MANY_ARGUMENTS, PART_ARGUMENTS
 from quorate.node.connections.state import ConnectionState
+from quorate.node.definitions.parser import Parser
 from quorate.node.limits import NodeLimits
 from quorate.node.parts import COMMAND_TABLE, COMMANDS
-from quorate.node.requests.parser import Parser
 from quorate.wire.announcement import LEVELS, Levels
 from quorate.wire.resp_limits import LargeRequestLimits
 

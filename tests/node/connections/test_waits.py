@@ -7,10 +7,10 @@ from quorate.node.connection_table import WaitList
 from quorate.node.connections.connection import Answers, Connection
 from quorate.node.connections.input import Wait, WaitReason
 from quorate.node.connections.memory import ClientMemory
+from quorate.node.features.logins.authorizer import FREE_REFUSALS, REFUSALS_PER_S
 from quorate.node.limits import NodeLimits
-from quorate.node.logins.authorizer import FREE_REFUSALS, REFUSALS_PER_S
-from quorate.node.serving import ServingWatch
 from quorate.node.turn import Turn
+from quorate.node.upkeep.serving import ServingWatch
 
 
 class Waiting:

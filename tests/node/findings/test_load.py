@@ -10,9 +10,9 @@ from tests.node.findings.test_tracker import names
 from tests.node.memory_cluster import SECOND
 
 from quorate.admin.explanation import explanation
+from quorate.node.calls.refusals import RECENT_US, Refusals
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.monitoring.load import LoadMeter
-from quorate.node.refusals import RECENT_US, Refusals
 from quorate.protocol.status import DiskStatus
 
 leader_status = cache(test_tracker.leader_status)

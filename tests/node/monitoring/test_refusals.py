@@ -12,8 +12,8 @@ from quorate.kv.data.script_store import sha_of
 from quorate.kv.errors import out_of_memory
 from quorate.kv.work import too_much_work
 from quorate.node.calls.error_counts import MAX_INNER_ERRORS, ErrorCounts
+from quorate.node.calls.refusals import RECENT_US, limit_of
 from quorate.node.limits import NodeLimits
-from quorate.node.refusals import RECENT_US, limit_of
 
 LONG_KEY = "k" * (NodeLimits().max_key_bytes + 1)
 ENDLESS = "return string.rep(('x'):rep(256), 2^30)"

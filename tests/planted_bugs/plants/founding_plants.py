@@ -2,9 +2,9 @@
 
 import msgspec
 
+from quorate.cluster.founding import Founding
+from quorate.cluster.peer_admission import PeerAdmission
 from quorate.codec import origin
-from quorate.node.cluster.founding import Founding
-from quorate.node.cluster.peer_admission import PeerAdmission
 from quorate.raft.core import Raft
 
 

@@ -2,11 +2,11 @@
 
 import msgspec
 
-from quorate.node.cluster import peer_admission, peer_rules
-from quorate.node.cluster.admin_requests import RequestStamps
-from quorate.node.cluster.members import Members
-from quorate.node.cluster.peer_rules import refuse_reason
-from quorate.node.requests.own_session import OwnSession
+from quorate.cluster import peer_admission, peer_rules
+from quorate.cluster.admin_requests import RequestStamps
+from quorate.cluster.members import Members
+from quorate.cluster.peer_rules import refuse_reason
+from quorate.node.in_flight.own_session import OwnSession
 from quorate.node.upkeep.preferred_leader import PreferredLeader
 from quorate.raft import core
 from quorate.raft.commitment import advanced_commit_index

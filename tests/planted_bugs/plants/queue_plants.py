@@ -1,13 +1,13 @@
 """Planted bugs of blocking commands, messages and tracking."""
 
 from quorate.kv.data.events.records import Published
-from quorate.node.blocking.attempts import Attempts
-from quorate.node.blocking.queues import WaitQueues
-from quorate.node.pubsub.broker import Broker
-from quorate.node.pubsub.subscriber_counts import CountWriter
-from quorate.node.tracking.outbox import InvalidationOutbox
-from quorate.node.tracking.trackers import Trackers
-from quorate.node.tracking.unapplied import UnappliedWrites
+from quorate.node.features.blocking.attempts import Attempts
+from quorate.node.features.blocking.queues import WaitQueues
+from quorate.node.features.pubsub.broker import Broker
+from quorate.node.features.pubsub.subscriber_counts import CountWriter
+from quorate.node.features.tracking.outbox import InvalidationOutbox
+from quorate.node.features.tracking.trackers import Trackers
+from quorate.node.features.tracking.unapplied import UnappliedWrites
 
 
 def element_lost_with_closed_connection(patches):

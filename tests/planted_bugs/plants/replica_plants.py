@@ -2,9 +2,9 @@
 
 from quorate.node.calls.replies import NOT_EXECUTED
 from quorate.node.connections.connection import Connection
+from quorate.node.in_flight import session_requests as calls
+from quorate.node.in_flight.own_session import OwnSession
 from quorate.node.node import Node
-from quorate.node.requests import session_requests as calls
-from quorate.node.requests.own_session import OwnSession
 from quorate.replica.outcomes import Completed
 from quorate.replica.pace import Pace
 from quorate.replica.reads import IndexedReads

@@ -5,7 +5,7 @@ import contextlib
 import msgspec
 
 from quorate.node.calls.replies import NOT_EXECUTED
-from quorate.node.requests.own_session import OwnSession
+from quorate.node.in_flight.own_session import OwnSession
 from quorate.raft.core import Raft
 from quorate.raft.follower.remote import RemoteCalls
 from quorate.raft.leader.snapshot_transfer import SnapshotTransfer

@@ -4,7 +4,7 @@ from quorate.kv import transactions
 from quorate.kv.definitions.context import Context
 from quorate.kv.reads import ReadExecutor
 from quorate.kv.write_executor import WriteExecutor
-from quorate.node.requests.reads import ReadQueue
+from quorate.node.in_flight.reads import ReadQueue
 from quorate.replica.replica import Replica
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.wire.resp_reply import encode_reply

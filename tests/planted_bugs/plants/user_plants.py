@@ -3,8 +3,8 @@
 from quorate.kv.acl.user_table import UserTable
 from quorate.kv.acl.users import FIRST_USERS
 from quorate.kv.formats import snapshot as sections
-from quorate.node.logins.authorizer import Authorizer
-from quorate.node.logins.logins import Logins
+from quorate.node.features.logins.authorizer import Authorizer
+from quorate.node.features.logins.logins import Logins
 
 
 def only_the_receiving_node_checks(patches):

@@ -13,7 +13,7 @@ import redis
 from tests.node.memory_cluster import Cluster
 from tests.support.cluster import SteadyCluster
 
-from quorate.node.logins.failures import FREE_FAILURES, FailedLogins
+from quorate.node.features.logins.failures import FREE_FAILURES, FailedLogins
 from quorate.protocol.addresses import unix_address
 from quorate.server.ports.listening import CannotListenError, UnixListener, UnixSocketSettings
 

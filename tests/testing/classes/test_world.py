@@ -8,7 +8,7 @@ import pytest
 from tests.support.soak import first_seed
 from tests.testing.classes.runs import Tally, client_of, failure_of
 
-from quorate.node.local_calls import LocalCalls
+from quorate.node.features.local_calls import LocalCalls
 from quorate.testing import Simulation
 
 CLIENTS = [client_of(Tally)] * 3

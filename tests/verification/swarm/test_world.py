@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 from tests.simulated_clusters.cluster import MS, SECOND, settings, started
 
-from quorate.node.cluster.levels import ClusterLevel
+from quorate.cluster.levels import ClusterLevel
 from quorate.raft.settings import Settings
 from quorate.simulator.cluster import SimulatedCluster
 from quorate.simulator.settings import RunOptions, draw_options

@@ -11,7 +11,7 @@ from quorate.archive.names import format_date
 from quorate.cli.common.cluster_options import cluster_options, servers_to_change
 from quorate.cli.common.parameters import Seconds
 from quorate.client.connection.access import Access
-from quorate.node.cluster.wall_clocks import AGREEMENT_MS, agreed_clock
+from quorate.cluster.wall_clocks import AGREEMENT_MS, agreed_clock
 from quorate.node.findings.date import TOLERANCE_MS, ahead_of_majority_ms, describe_difference
 from quorate.node.findings.definition import format_duration
 from quorate.protocol.levels import Since

@@ -1,6 +1,6 @@
 """Blocking pops from lists and sorted sets, such as `BLPOP` and `BZPOPMIN`.
 
-Each function makes one attempt and returns immediately. `node.blocking` does the waiting.
+Each function makes one attempt and returns immediately. `node.features.blocking` does the waiting.
 """
 
 from collections.abc import Sequence

@@ -1,6 +1,6 @@
 """`PUBLISH` and `PUBSUB`, which count subscribers across all nodes.
 
-`node.pubsub` delivers the published messages.
+`node.features.pubsub` delivers the published messages.
 """
 
 from quorate.kv.commands.name_filter import NameFilter

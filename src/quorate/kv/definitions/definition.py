@@ -106,7 +106,7 @@ class Definition:
         self.categories = categories_of(f"{flags} {group}")
         self.subcommands = subcommands
         self.traits: tuple[Enum, ...] = ()
-        """How a node treats the command; see `node.traits`. Data commands have no traits."""
+        """How a node treats the command; see `node.calls.traits`. Data commands have no traits."""
         self.is_write = False
         """Whether this is a data command that goes through the log."""
         self.is_scripting = group == "scripting"

@@ -1,8 +1,8 @@
 """`Demand` describes what a blocking call, such as `BLPOP`, is waiting for.
 
 A blocking command's function never waits: it returns nil if nothing is available. The node does the
-waiting (`node.blocking`). It knows only the `Demand`, which the command's definition derives from
-the call's arguments.
+waiting (`node.features.blocking`). It knows only the `Demand`, which the command's definition
+derives from the call's arguments.
 """
 
 import enum

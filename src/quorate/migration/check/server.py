@@ -9,7 +9,7 @@ from quorate.migration.check.scratch import Scratch
 from quorate.migration.commands import has_command
 from quorate.migration.reports import ImportFailedError, counted, denial, quoted
 from quorate.migration.source import Shards, Source, fields_of
-from quorate.node.logins.permissions import MISSING_COMMANDS, MISSING_SUBCOMMANDS
+from quorate.node.features.logins.permissions import MISSING_COMMANDS, MISSING_SUBCOMMANDS
 
 _CALLS = re.compile(r"^cmdstat_(\S+):calls=([1-9]\d*)", re.MULTILINE)
 _MODULE = re.compile(rb"^module:name=([\w.-]+)", re.MULTILINE)

@@ -19,7 +19,7 @@ from quorate.kv.errors import RefusedError
 from quorate.migration.commands import has_command
 from quorate.migration.reports import quoted
 from quorate.migration.settings.configuration import Configuration, Difference
-from quorate.node.logins.permissions import check_name
+from quorate.node.features.logins.permissions import check_name
 from quorate.node.parts import COMMAND_TABLE, COMMANDS
 from quorate.transfer.translation import Words
 

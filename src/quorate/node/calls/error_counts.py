@@ -4,8 +4,8 @@ import re
 from itertools import islice
 from typing import Final
 
+from quorate.node.calls.refusals import limit_of
 from quorate.node.calls.replies import errors_in, split_replies
-from quorate.node.refusals import limit_of
 
 _CODES = """
 ERR EXECABORT EXECUTED LOADING MISMATCH NOAUTH NOPERM NOSCRIPT NOTEXECUTED NOTLEADER OOM

@@ -11,9 +11,9 @@ from typing import Final
 
 from quorate.kv.definitions.definition import Definition
 from quorate.node.calls.error_counts import MAX_INNER_ERRORS, ErrorCounts, may_have_inner_error
+from quorate.node.calls.refusals import limit_of
 from quorate.node.calls.replies import split_replies
 from quorate.node.calls.requests import InnerName
-from quorate.node.refusals import limit_of
 from quorate.slices import PART_ITEMS, pause_point
 
 MAX_SEARCHED_LINES: Final = 16_384

@@ -6,15 +6,15 @@ from functools import partial
 from quorate.kv.definitions.subcommands import SURPLUS, Subcommands
 from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError, printable
-from quorate.node.blocking.clients import BlockedClients
+from quorate.node.calls.traits import Trait
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection
 from quorate.node.connections.description import connection_name, describe_client, printable_name
 from quorate.node.connections.state import ALL_REQUESTS
-from quorate.node.logins.logins import Logins
-from quorate.node.requests.node_command import NodeContext, NodeFamily
-from quorate.node.tracking.commands import TRACKING_SUBCOMMANDS
-from quorate.node.traits import Trait
+from quorate.node.definitions.node_command import NodeContext, NodeFamily
+from quorate.node.features.blocking.clients import BlockedClients
+from quorate.node.features.logins.logins import Logins
+from quorate.node.features.tracking.commands import TRACKING_SUBCOMMANDS
 from quorate.protocol.integers import is_integer
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply

@@ -7,21 +7,21 @@ from collections.abc import Sequence
 
 import msgspec
 
+from quorate.cluster.admin_requests import not_leader_error
+from quorate.cluster.levels import ClusterLevel
+from quorate.cluster.members import Members
 from quorate.kv.acl.users import User
 from quorate.kv.definitions.subcommands import Subcommands
 from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError, printable
 from quorate.node.calls.requests import RelayedCommand
-from quorate.node.cluster.admin_requests import not_leader_error
-from quorate.node.cluster.levels import ClusterLevel
-from quorate.node.cluster.members import Members
+from quorate.node.calls.traits import Trait
 from quorate.node.commands.info import NodeDescription
 from quorate.node.commands.server import request_snapshot
 from quorate.node.connection_table import ConnectionTable
+from quorate.node.definitions.node_command import AccessRule, NodeContext, NodeFamily
+from quorate.node.definitions.parser import Arguments, Parser, parse_number
 from quorate.node.monitoring.overview import Overview
-from quorate.node.requests.node_command import AccessRule, NodeContext, NodeFamily
-from quorate.node.requests.parser import Arguments, Parser, parse_number
-from quorate.node.traits import Trait
 from quorate.node.upkeep.preferred_leader import PreferredLeader
 from quorate.protocol.addresses import check_advertised_address
 from quorate.protocol.replies import OK, Reply, SimpleString

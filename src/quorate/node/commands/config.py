@@ -16,20 +16,20 @@ from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.entries import ChangeSettings, SetMaxMemory, encode_request
 from quorate.kv.glob import glob_matches
 from quorate.node.calls.requests import Write
+from quorate.node.calls.traits import Trait
 from quorate.node.connections.connection import ReplySlot
-from quorate.node.logins.logins import Logins
-from quorate.node.monitoring.meter import Meter
-from quorate.node.monitoring.overview import Overview
-from quorate.node.monitoring.slow_log import MAX_SLOW_LOG_LENGTH
-from quorate.node.requests.node_command import (
+from quorate.node.definitions.node_command import (
     AccessRule,
     Barrier,
     CommandResult,
     NodeContext,
     NodeFamily,
 )
-from quorate.node.tracking.trackers import Trackers
-from quorate.node.traits import Trait
+from quorate.node.features.logins.logins import Logins
+from quorate.node.features.tracking.trackers import Trackers
+from quorate.node.monitoring.meter import Meter
+from quorate.node.monitoring.overview import Overview
+from quorate.node.monitoring.slow_log import MAX_SLOW_LOG_LENGTH
 from quorate.protocol.integers import MAX_INTEGER
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, Reply

@@ -5,12 +5,12 @@ from typing import Final
 from quorate.kv.data.keyspace import databases_at
 from quorate.kv.errors import RefusedError
 from quorate.node.calls.requests import EMPTY_QUERY, Read
+from quorate.node.calls.traits import Trait
+from quorate.node.definitions.node_command import Barrier, CommandResult, NodeContext, NodeFamily
+from quorate.node.features.pubsub.broker import Broker
+from quorate.node.features.pubsub.commands import ping_as_subscriber
+from quorate.node.features.tracking.trackers import Trackers
 from quorate.node.monitoring.meter import Meter
-from quorate.node.pubsub.broker import Broker
-from quorate.node.pubsub.commands import ping_as_subscriber
-from quorate.node.requests.node_command import Barrier, CommandResult, NodeContext, NodeFamily
-from quorate.node.tracking.trackers import Trackers
-from quorate.node.traits import Trait
 from quorate.protocol.integers import matches_integer
 from quorate.protocol.replies import OK, Reply, SimpleString
 

@@ -1,20 +1,20 @@
 """`INFO`: the state of a node in Redis's format, for tools that monitor Redis."""
 
-from quorate.node.blocking.clients import BlockedClients
-from quorate.node.cluster.levels import ClusterLevel
+from quorate.cluster.levels import ClusterLevel
+from quorate.node.calls.traits import Trait
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.input import Wait, WaitReason
-from quorate.node.logins.authorizer import BRIEF_WAIT_US, Authorizer
+from quorate.node.definitions.node_command import CommandResult, NodeContext, NodeFamily
+from quorate.node.definitions.parser import Parser
+from quorate.node.features.blocking.clients import BlockedClients
+from quorate.node.features.logins.authorizer import BRIEF_WAIT_US, Authorizer
+from quorate.node.features.sentinel.master import SentinelMaster
+from quorate.node.features.tracking.trackers import Trackers
 from quorate.node.monitoring.info import KEYSPACE, SECTIONS, InfoSection
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.metrics import describe_metrics
 from quorate.node.monitoring.overview import NodeView, Overview
 from quorate.node.monitoring.sources import Sources
-from quorate.node.requests.node_command import CommandResult, NodeContext, NodeFamily
-from quorate.node.requests.parser import Parser
-from quorate.node.sentinel_master import SentinelMaster
-from quorate.node.tracking.trackers import Trackers
-from quorate.node.traits import Trait
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.status import Statistics
 

@@ -12,9 +12,9 @@ from quorate.kv.definitions.subcommands import Subcommand, Subcommands
 from quorate.kv.errors import RefusedError, printable, reply_too_long
 from quorate.kv.glob import glob_matches
 from quorate.node.calls.requests import Immediate
-from quorate.node.logins.permissions import unknown_subcommand
-from quorate.node.requests.node_command import CommandResult, NodeContext, NodeFamily
-from quorate.node.requests.parser import CommandTable
+from quorate.node.definitions.node_command import CommandResult, NodeContext, NodeFamily
+from quorate.node.definitions.parser import CommandTable
+from quorate.node.features.logins.permissions import unknown_subcommand
 from quorate.protocol.replies import Reply, Shape, Shaped, SimpleString
 from quorate.slices import in_parts
 from quorate.wire.resp_reply import RespVersion, encode_array, encode_null, encode_reply

@@ -6,15 +6,15 @@ from quorate.kv.acl.users import User
 from quorate.kv.definitions.access import READ_ALL, categories_of
 from quorate.kv.definitions.subcommands import SURPLUS, Subcommands
 from quorate.kv.errors import RefusedError, printable
+from quorate.node.calls.traits import Trait
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection
-from quorate.node.logins.authorizer import Authorizer
+from quorate.node.definitions.node_command import AccessRule, NodeContext, NodeFamily
+from quorate.node.definitions.parser import Arguments, Parser
+from quorate.node.features.logins.authorizer import Authorizer
 from quorate.node.monitoring.histogram import Histogram
 from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.slow_log import COMMAND, LOG_SYNC, LatencyEvents, LatencySeries
-from quorate.node.requests.node_command import AccessRule, NodeContext, NodeFamily
-from quorate.node.requests.parser import Arguments, Parser
-from quorate.node.traits import Trait
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.integers import is_integer
 from quorate.protocol.replies import OK, Reply, Shape, Shaped

@@ -1,17 +1,17 @@
 """`TIME`, `WAIT`, `WAITAOF`, the commands on snapshots, `DEBUG`, and `SWAPDB` at level 1."""
 
+from quorate.cluster.levels import ClusterLevel
 from quorate.kv.definitions.parsing import parse_timeout_ms, parse_waitaof
 from quorate.kv.definitions.subcommands import Subcommands
 from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
-from quorate.node.cluster.levels import ClusterLevel
+from quorate.node.calls.traits import Trait
 from quorate.node.commands.info import NodeDescription
 from quorate.node.connections.input import Wait, WaitReason
 from quorate.node.connections.state import SyncGoal
-from quorate.node.logins.authorizer import Authorizer
+from quorate.node.definitions.node_command import CommandResult, NodeContext, NodeFamily
+from quorate.node.features.logins.authorizer import Authorizer
 from quorate.node.monitoring.overview import Overview
-from quorate.node.requests.node_command import CommandResult, NodeContext, NodeFamily
-from quorate.node.traits import Trait
 from quorate.protocol.integers import matches_integer
 from quorate.protocol.replies import OK, Reply, SimpleString
 

@@ -39,6 +39,8 @@ from quorate.kv.data.keyspace import databases_at
 from quorate.kv.definitions.definition import Command, Definition
 from quorate.kv.errors import RefusedError, printable
 from quorate.kv.formats.entries import LoggedCommand, Watched, encode_request
+from quorate.node.admission.admission import Admission
+from quorate.node.admission.slow_writes import BatchWork
 from quorate.node.calls.encoded_calls import EncodedCalls
 from quorate.node.calls.inner_commands import innermost_name
 from quorate.node.calls.requests import InnerName, Read, SessionOperation, Write
@@ -50,13 +52,11 @@ from quorate.node.calls.sizes import (
     longest_argument,
     pending_bytes,
 )
+from quorate.node.calls.traits import Trait
 from quorate.node.connections.long_requests import OutgrownError
 from quorate.node.connections.state import ConnectionState
-from quorate.node.logins.authorizer import Authorizer
-from quorate.node.logins.permissions import check_permission
-from quorate.node.requests.admission import Admission
-from quorate.node.requests.node_command import AccessRule, NodeContext, NodeFamily
-from quorate.node.requests.parser import (
+from quorate.node.definitions.node_command import AccessRule, NodeContext, NodeFamily
+from quorate.node.definitions.parser import (
     Arguments,
     Parser,
     check_length,
@@ -64,8 +64,8 @@ from quorate.node.requests.parser import (
     not_allowed,
     parse_number,
 )
-from quorate.node.requests.slow_writes import BatchWork
-from quorate.node.traits import Trait
+from quorate.node.features.logins.authorizer import Authorizer
+from quorate.node.features.logins.permissions import check_permission
 from quorate.protocol.integers import MAX_TOKEN
 from quorate.protocol.levels import Since
 from quorate.protocol.overload import SLOW_WRITE, Cost

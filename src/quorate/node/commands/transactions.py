@@ -12,18 +12,18 @@ from typing import cast
 from quorate.kv.errors import RefusedError, reply_too_long
 from quorate.node.calls.replies import UNKNOWN, end_of_replies
 from quorate.node.calls.sizes import estimated_bytes
+from quorate.node.calls.traits import Trait
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.connections.transactions import ABORTED, NOT_SUPPORTED, WATCHED_BYTES, Queue
-from quorate.node.logins.authorizer import Authorizer
-from quorate.node.requests.node_command import (
+from quorate.node.definitions.node_command import (
     Barrier,
     CommandResult,
     NodeCommand,
     NodeContext,
     NodeFamily,
 )
-from quorate.node.requests.parser import Arguments, check_watched
-from quorate.node.traits import Trait
+from quorate.node.definitions.parser import Arguments, check_watched
+from quorate.node.features.logins.authorizer import Authorizer
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import OK, ErrorReply, Reply
 from quorate.wire.resp_reply import encode_error

@@ -94,7 +94,7 @@ class ReplySlot:
         connection.count_pending(size)
         self.arrived_at = arrived_at
         self.deadline = deadline
-        """When its timeout ends (`requests.verdicts`)."""
+        """When its timeout ends (`admission.verdicts`)."""
         self.protocol: RespVersion = connection.state.protocol
         """The connection's RESP version when the request arrived."""
         self.is_muted = connection.state.muted_requests != 0

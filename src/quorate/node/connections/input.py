@@ -42,7 +42,7 @@ class WaitReason(Enum):
     REPLY = auto()
     """The reply to the last request, on which later requests depend."""
     ELEMENT = auto()
-    """An element for a blocking command (`node.blocking`)."""
+    """An element for a blocking command (`node.features.blocking`)."""
     EARLIER_REPLIES = auto()
     """The replies to all earlier requests, which have to take effect first."""
     SUBSCRIPTION = auto()
@@ -94,7 +94,7 @@ class Wait:
 class Activity:
     """What a client and the node have lately done for each other. The attributes are read-only.
 
-    `requests.patience` infers from this whether the client is about to give up or resend.
+    `admission.patience` infers from this whether the client is about to give up or resend.
     """
 
     __slots__ = (

@@ -10,7 +10,7 @@ A request in any of these stages can also be answered with an error. A write mov
 is certain that no log contains it. So a write that may be executed is always `NUMBERED` or `SENT`.
 
 `ReplySlot.stage` is the only record of where a request is. The queues and tables that contain its
-slot only keep the order. `requests.verdicts` decides how long a request may stay in a stage.
+slot only keep the order. `admission.verdicts` decides how long a request may stay in a stage.
 """
 
 from typing import Final

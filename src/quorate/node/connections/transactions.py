@@ -23,7 +23,7 @@ from quorate.kv.reads import Query
 from quorate.kv.transactions import TRANSACTED
 from quorate.node.calls.encoded_calls import EncodedCalls
 from quorate.node.calls.requests import Read
-from quorate.node.traits import Trait
+from quorate.node.calls.traits import Trait
 from quorate.protocol.replies import OK, ErrorReply, Reply
 from quorate.slices import PART_ITEMS, pause_point
 from quorate.wire.resp_reply import encode_simple_string

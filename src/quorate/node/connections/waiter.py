@@ -1,4 +1,4 @@
-"""The state of one blocking call, such as `BLPOP`. `node.blocking` manages these waiters."""
+"""The state of one blocking call, such as `BLPOP`. `features.blocking` manages these waiters."""
 
 from collections.abc import Callable
 from typing import Final

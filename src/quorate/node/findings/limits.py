@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
+from quorate.node.calls.refusals import advice_on
 from quorate.node.findings.definition import FindingFamily, Occurrence, format_count
 from quorate.node.memory_plan import MemoryPlan
-from quorate.node.refusals import advice_on
 from quorate.protocol.addresses import is_loopback
 from quorate.protocol.levels import Since
 from quorate.protocol.status import NodeInfo, NodeStatus

@@ -13,13 +13,13 @@ from typing import Final, NamedTuple
 from quorate.defragmentation import Mover
 from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
 from quorate.kv.data.keyspace import KeyCounts
+from quorate.node.calls.refusals import Refusals
+from quorate.node.calls.traits import Trait
 from quorate.node.connections.connection import Answers, ReplySlot
 from quorate.node.monitoring.histogram import Histogram
 from quorate.node.monitoring.log_lines import describe_client
 from quorate.node.monitoring.monitors import Monitors
 from quorate.node.monitoring.slow_log import COMMAND, LOG_SYNC, LatencyEvents, SlowLog
-from quorate.node.refusals import Refusals
-from quorate.node.traits import Trait
 from quorate.protocol.status import DiskStatus
 from quorate.raft.log import entry_bytes
 from quorate.raft.ready import LogWrite
@@ -287,7 +287,7 @@ class Traffic:
 
 
 class SubscriptionFigures:
-    """Statistics on this node's subscribers, which `node.pubsub` keeps up to date."""
+    """Statistics on this node's subscribers, which `node.features.pubsub` keeps up to date."""
 
     def __init__(self) -> None:
         self.clients = 0

@@ -6,21 +6,21 @@ from typing import Protocol
 
 import msgspec
 
+from quorate.cluster.admin_requests import RequestStamps
+from quorate.cluster.comparison import Comparer
+from quorate.cluster.founding import Founding
+from quorate.cluster.levels import ClusterLevel
+from quorate.cluster.versions import ClusterVersion
 from quorate.codec.origin import Origin, identity_reply
 from quorate.kv.data.database import DatabaseCounts
 from quorate.kv.figures import Figures
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.reads import Query
-from quorate.node.cluster.admin_requests import RequestStamps
-from quorate.node.cluster.comparison import Comparer
-from quorate.node.cluster.founding import Founding
-from quorate.node.cluster.levels import ClusterLevel
-from quorate.node.cluster.versions import ClusterVersion
+from quorate.node.calls.refusals import Refusals
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.monitoring.load import LoadMeter
 from quorate.node.monitoring.meter import DiskMeter
 from quorate.node.monitoring.serving_state import ServingState
-from quorate.node.refusals import Refusals
 from quorate.node.service import machine_of
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import Reply

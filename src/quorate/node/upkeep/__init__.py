@@ -1,4 +1,1 @@
-"""The node parts that do background work for the cluster, such as running `node.cluster`'s rules.
-
-In the import order, this package is above `node.turn`, and `node.cluster` is below it.
-"""
+"""The node's background work: it runs the rules of `quorate.cluster`, and notices outages."""

@@ -1,20 +1,20 @@
 """Runs a node's cluster maintenance in each turn, and after each handshake with a peer.
 
 Maintenance includes filling in member details, comparing replicas and clocks, and raising the
-feature level. That logic is in `node.cluster`, and rarely has work to do. The node parts here only
+feature level. That logic is in `cluster/`, and rarely has work to do. The node parts here only
 check when to call it.
 """
 
+from quorate.cluster.comparison import Comparer
+from quorate.cluster.levels import ClusterLevel
+from quorate.cluster.members import Members
+from quorate.cluster.versions import ClusterVersion
 from quorate.kv.data.events.records import Event, SettingsChanged
-from quorate.node.cluster.comparison import Comparer
-from quorate.node.cluster.levels import ClusterLevel
-from quorate.node.cluster.members import Members
-from quorate.node.cluster.versions import ClusterVersion
 from quorate.node.connection_table import ConnectionTable
-from quorate.node.requests.parser import Parser
-from quorate.node.serving import Serving
+from quorate.node.definitions.parser import Parser
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.node.upkeep.preferred_leader import PreferredLeader
+from quorate.node.upkeep.serving import Serving
 from quorate.protocol.levels import Since
 from quorate.raft.ready import Envelope
 from quorate.wire.announcement import COMPARISON

@@ -20,8 +20,8 @@ A restored or recovered cluster has different members, and starts without a pref
 import msgspec
 from msgspec.structs import replace
 
+from quorate.cluster.comparison import Comparer
 from quorate.kv.errors import RefusedError
-from quorate.node.cluster.comparison import Comparer
 from quorate.node.findings.definition import format_duration
 from quorate.node.monitoring.overview import Overview
 from quorate.node.turn import NodePart, NodeParts

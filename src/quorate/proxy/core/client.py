@@ -20,9 +20,9 @@ from typing import Final
 from quorate.client.core.engine.route import Profile, Route
 from quorate.client.core.pipelines.requests import FREELY, LinkRequest, Repeat, Words
 from quorate.client.core.pipelines.subscriber import MAX_UNREAD_BYTES
+from quorate.node.definitions.parser import Parser
 from quorate.node.limits import NodeLimits
 from quorate.node.parts import COMMAND_TABLE
-from quorate.node.requests.parser import Parser
 from quorate.proxy.core.buffers import BufferLimit, ClientBuffers
 from quorate.proxy.core.checks import Checks
 from quorate.proxy.core.client_links import ClientLinks

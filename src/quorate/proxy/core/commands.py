@@ -16,7 +16,7 @@ from quorate.client.core.pipelines.runs import MAX_RUN_COMMANDS, Handling, handl
 from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
 from quorate.kv.definitions.settings import CLUSTER_SETTINGS
 from quorate.kv.errors import RefusedError
-from quorate.node.redis_cluster.commands import DISABLED, REDIS_CLUSTER
+from quorate.node.features.redis_cluster.commands import DISABLED, REDIS_CLUSTER
 from quorate.protocol import client_libraries
 from quorate.protocol.integers import matches_integer
 from quorate.proxy.core import logins, pool_checks, transactions

@@ -6,8 +6,8 @@ A node would normally keep this state. The proxy keeps it instead, so that it su
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.requests import Words
 from quorate.node.connections.state import ALL_REQUESTS, ConnectionState
-from quorate.node.pubsub.commands import check_while_subscribed
-from quorate.node.requests.parser import Parser
+from quorate.node.definitions.parser import Parser
+from quorate.node.features.pubsub.commands import check_while_subscribed
 from quorate.proxy.core.client_links import ClientLinks
 from quorate.proxy.core.open_transaction import OpenTransaction
 from quorate.wire.resp_reply import RespVersion

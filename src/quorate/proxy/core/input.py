@@ -4,7 +4,7 @@ from collections import deque
 from typing import Final
 
 from quorate.client.core.pipelines.requests import Words
-from quorate.node.requests.parser import Parser
+from quorate.node.definitions.parser import Parser
 from quorate.proxy.core.discarding import DiscardedCommands
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_parser import RequestParser

@@ -1,7 +1,7 @@
 """Delays logins after failed attempts, as a node does. Nodes see only the proxy's address."""
 
-from quorate.node.logins.failures import FIRST_PAUSE_US, FailedLogins, client_origin
-from quorate.node.requests.node_command import Credentials
+from quorate.node.definitions.node_command import Credentials
+from quorate.node.features.logins.failures import FIRST_PAUSE_US, FailedLogins, client_origin
 
 
 class LoginAttempts:

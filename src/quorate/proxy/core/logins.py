@@ -9,7 +9,7 @@ from quorate.client.core.errors import TlsError
 from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.requests import Words
 from quorate.kv.errors import RefusedError
-from quorate.node.logins.commands import credentials_of_auth, parse_hello
+from quorate.node.features.logins.commands import credentials_of_auth, parse_hello
 from quorate.proxy.core.asking import check, pause, tell_pin
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.execution import Exchange

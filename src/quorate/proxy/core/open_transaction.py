@@ -15,7 +15,7 @@ from quorate.kv.formats.entries import Watched
 from quorate.node.calls.sizes import pending_bytes
 from quorate.node.connections.state import ConnectionState
 from quorate.node.connections.transactions import ABORTED, QUEUED, WATCHED_BYTES, Queue, is_local
-from quorate.node.requests.parser import Parser, check_queued, check_watched
+from quorate.node.definitions.parser import Parser, check_queued, check_watched
 from quorate.protocol.replies import UNDONE, ErrorReply
 from quorate.wire.resp_reply import encode_error
 

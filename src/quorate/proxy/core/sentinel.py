@@ -9,7 +9,7 @@ reply. The proxy lists the names from its `--sentinel-name`, or else those that 
 
 from quorate.client.core.pipelines.requests import Repeat, Words
 from quorate.kv.errors import RefusedError
-from quorate.node.commands.sentinel import SENTINEL_SUBCOMMANDS, SentinelView
+from quorate.node.features.sentinel.commands import SENTINEL_SUBCOMMANDS, SentinelView
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.sentinel import service_names

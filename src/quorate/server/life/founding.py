@@ -2,7 +2,7 @@
 
 Two other modules make the decisions, and this module supplies their input:
 
-- `node.cluster.founding` decides from the members' *hellos* (handshake messages) whether to
+- `cluster.founding` decides from the members' *hellos* (handshake messages) whether to
   bootstrap. This module tells it when a sole initial member has waited long enough.
 - `rejoining` decides from the members' statuses whether the cluster already exists. This module
   requests the statuses once before the data directory is created. It then keeps polling while the
@@ -25,7 +25,7 @@ from functools import partial
 
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import AccessRefusedError, NoAnswerError, UncheckedLoginError
-from quorate.node.cluster.founding import Founding
+from quorate.cluster.founding import Founding
 from quorate.protocol.status import NodeStatus
 from quorate.raft.configuration import Member, NodeId
 from quorate.runtime.clock import monotonic_us

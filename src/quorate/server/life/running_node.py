@@ -16,8 +16,8 @@ from importlib.metadata import version
 import msgspec
 
 from quorate.client.connection.access import Access
+from quorate.cluster.peer_admission import MAX_PENDING_HANDSHAKES
 from quorate.compilation import BUILD
-from quorate.node.cluster.peer_admission import MAX_PENDING_HANDSHAKES
 from quorate.node.node import Node
 from quorate.node.service import Service
 from quorate.protocol.addresses import parse_address

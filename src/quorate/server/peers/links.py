@@ -1,4 +1,4 @@
-"""Maintains the links to other nodes, doing the I/O for `node.cluster.peer_admission`.
+"""Maintains the links to other nodes, doing the I/O for `cluster.peer_admission`.
 
 A node sends on the connections that it opened, and receives on the connections that it accepted.
 Each direction therefore connects, fails and reconnects independently. Messages for a node that is
@@ -21,9 +21,9 @@ from typing import Protocol
 import msgspec
 
 from quorate.client.core.backoff import Backoff
-from quorate.node.cluster.founding import Founding
-from quorate.node.cluster.peer_admission import PeerAdmission
-from quorate.node.cluster.peer_decisions import (
+from quorate.cluster.founding import Founding
+from quorate.cluster.peer_admission import PeerAdmission
+from quorate.cluster.peer_decisions import (
     AbortLink,
     AcceptLink,
     CloseLink,

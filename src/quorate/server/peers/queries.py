@@ -16,8 +16,8 @@ from functools import partial
 
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import AccessRefusedError, NoAnswerError, ask, read_status
+from quorate.cluster.wall_clocks import AGREEMENT_MS
 from quorate.node.calls.requests import RelayedCommand
-from quorate.node.cluster.wall_clocks import AGREEMENT_MS
 from quorate.node.node import Node
 from quorate.protocol.replies import ErrorReply, Reply
 from quorate.protocol.status import NodeStatus

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol, cast
 
-from quorate.node.logins.failures import origin_of
+from quorate.node.features.logins.failures import origin_of
 from quorate.runtime.background import WorkerThread, report_failure
 from quorate.runtime.clock import monotonic_us
 from quorate.runtime.net.tcp import acknowledge_now

@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from quorate.node.cluster.peer_admission import MAX_NON_MEMBER_PEERS, MAX_PENDING_HANDSHAKES
+from quorate.cluster.peer_admission import MAX_NON_MEMBER_PEERS, MAX_PENDING_HANDSHAKES
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.settings import NodeSettings
 from quorate.raft.configuration import MAX_MEMBERS

@@ -25,7 +25,7 @@ from quorate.admin.requests import (
     transfer_to,
 )
 from quorate.client.connection.ask import NoAnswerError, cluster_of, parse_status, read_status
-from quorate.node.cluster.admin_requests import TEMPORARY_CODES, request_conditions
+from quorate.cluster.admin_requests import TEMPORARY_CODES, request_conditions
 from quorate.protocol.addresses import check_advertised_address, clean_address
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus

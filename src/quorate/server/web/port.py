@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from quorate.node.logins.failures import origin_of
+from quorate.node.features.logins.failures import origin_of
 from quorate.protocol.addresses import parse_address
 from quorate.server.ports.connection_log import ConnectionLog
 from quorate.server.ports.handshakes import Handshakes

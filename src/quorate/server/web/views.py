@@ -9,7 +9,7 @@ import msgspec
 from quorate.admin.explanation import explanation
 from quorate.admin.survey import NoStatus
 from quorate.client.connection.ask import cluster_of, leader_among, parse_status
-from quorate.node.requests.relayed import MAX_RELAYED_COMMANDS
+from quorate.node.in_flight.relayed import MAX_RELAYED_COMMANDS
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
 from quorate.server.web.api_call import ApiCall

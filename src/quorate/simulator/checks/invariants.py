@@ -22,15 +22,15 @@ from typing import NamedTuple
 import msgspec
 
 from quorate.codec import crc32c
+from quorate.node.admission.admission import Admission
+from quorate.node.admission.condition import Condition
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.connections.stages import Stage
+from quorate.node.in_flight.in_flight import InFlight
+from quorate.node.in_flight.own_session import PendingWrite
+from quorate.node.in_flight.session_requests import PendingOperation
 from quorate.node.node import Node
-from quorate.node.requests.admission import Admission
-from quorate.node.requests.condition import Condition
-from quorate.node.requests.in_flight import InFlight
-from quorate.node.requests.own_session import PendingWrite
-from quorate.node.requests.session_requests import PendingOperation
 from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.entry import Entry
 from quorate.raft.server_state import ServerState

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from quorate.node.node import Node
-from quorate.node.serving import ELECTION_TIMEOUTS
 from quorate.node.settings import NodeSettings
+from quorate.node.upkeep.serving import ELECTION_TIMEOUTS
 from quorate.simulator.checks.invariants import CommittedConfigurations
 from quorate.simulator.machines.driver import MemoryDriver
 from quorate.simulator.machines.scheduler import Scheduler

@@ -26,7 +26,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorate.node.cluster.admin_requests import request_conditions
+from quorate.cluster.admin_requests import request_conditions
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import MemberStatus, NodeStatus
 from quorate.raft.configuration import Configuration, NodeId

@@ -1,6 +1,6 @@
 """Connections with handshakes between simulated servers, for runs with membership changes.
 
-As in production, `node.cluster.peer_admission` decides which peers a server accepts and
+As in production, `cluster.peer_admission` decides which peers a server accepts and
 connects to. This module only provides the transport. Hellos, rejections and messages go
 through the simulated network, which may lose, delay or duplicate them.
 
@@ -13,8 +13,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
-from quorate.node.cluster.peer_admission import PeerAdmission
-from quorate.node.cluster.peer_decisions import (
+from quorate.cluster.peer_admission import PeerAdmission
+from quorate.cluster.peer_decisions import (
     AbortLink,
     AcceptLink,
     CloseLink,

@@ -20,7 +20,7 @@ from quorate.classes.errors import VersionNotInForceError
 from quorate.classes.host import QueryCall
 from quorate.client.core.errors import ClerkError
 from quorate.embedded.link import EventListener, NodeLink
-from quorate.node.local_calls import CallEnding, LocalCall
+from quorate.node.features.local_calls import CallEnding, LocalCall
 from quorate.simulator.checks.history import (
     History,
     RecordedAppend,

@@ -18,15 +18,15 @@ from quorate.client.core.pipelines.batches import LinkBatches
 from quorate.codec.batch import Refusal, RefusedSession
 from quorate.compilation import IS_COMPILED
 from quorate.kv.eviction import Evictor, Victims
-from quorate.node.blocking.attempts import Attempts
-from quorate.node.blocking.claims import Claims
-from quorate.node.blocking.clients import BlockedClients
-from quorate.node.pubsub.broker import Broker
-from quorate.node.pubsub.subscriber_counts import AbsentNodes, CountWriter
-from quorate.node.requests import verdicts
-from quorate.node.requests.own_session import OwnSession
-from quorate.node.requests.verdicts import End, Extend, Fate, Verdict
-from quorate.node.tracking.trackers import Trackers
+from quorate.node.admission import verdicts
+from quorate.node.admission.verdicts import End, Extend, Fate, Verdict
+from quorate.node.features.blocking.attempts import Attempts
+from quorate.node.features.blocking.claims import Claims
+from quorate.node.features.blocking.clients import BlockedClients
+from quorate.node.features.pubsub.broker import Broker
+from quorate.node.features.pubsub.subscriber_counts import AbsentNodes, CountWriter
+from quorate.node.features.tracking.trackers import Trackers
+from quorate.node.in_flight.own_session import OwnSession
 from quorate.raft import core
 from quorate.raft.configuration import ChangeRefusal
 from quorate.raft.core import Raft

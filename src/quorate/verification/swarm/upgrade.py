@@ -12,7 +12,7 @@ the cluster's Unix time.
 import random
 from functools import partial
 
-from quorate.node.cluster.wall_clocks import AGREEMENT_MS
+from quorate.cluster.wall_clocks import AGREEMENT_MS
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
 from quorate.simulator.cluster import SECOND_US, SimulatedCluster, address_of

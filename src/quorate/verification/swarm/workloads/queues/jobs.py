@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from quorate.kv.reads import Query, read
-from quorate.node.blocking.clients import BlockedClients
+from quorate.node.features.blocking.clients import BlockedClients
 from quorate.protocol.replies import Reply, Shaped
 from quorate.simulator.checks.history import NEVER, NumberedWrite
 from quorate.simulator.machines.driver import MemoryDriver

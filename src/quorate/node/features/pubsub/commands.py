@@ -1,0 +1,141 @@
+"""`SUBSCRIBE` and related commands, and the restrictions on a subscribed connection.
+
+These commands have no ordinary replies. The `Broker` pushes their confirmations once this node has
+applied the new subscriber counts, and the connection waits until then. In RESP2, a subscribed
+client may send few other commands, because it could not distinguish most replies from messages.
+"""
+
+from typing import Final
+
+from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
+from quorate.kv.definitions.access import MAX_CHANNEL_BYTES
+from quorate.kv.definitions.definition import Definition
+from quorate.kv.errors import RefusedError
+from quorate.kv.formats.subscriptions import MAX_PATTERN_BYTES
+from quorate.node.calls.requests import Immediate
+from quorate.node.calls.sizes import MANY_ARGUMENTS, longest_argument
+from quorate.node.calls.traits import Trait
+from quorate.node.connections.connection import Connection
+from quorate.node.connections.input import Wait, WaitReason
+from quorate.node.connections.state import ConnectionState
+from quorate.node.definitions.node_command import CommandResult, NodeContext, NodeFamily
+from quorate.node.definitions.parser import Arguments
+from quorate.node.features.logins.authorizer import Authorizer
+from quorate.node.features.pubsub.broker import Broker
+from quorate.node.turn import NodeParts
+from quorate.protocol.levels import Since
+from quorate.protocol.replies import Reply
+
+SUBSCRIPTIONS = NodeFamily(
+    "pubsub",
+    Trait.WHILE_SUBSCRIBED,
+    Trait.NOT_IN_TRANSACTION,
+    Trait.SHOWN_IF_VALID,
+)
+
+_NO_REPLY: Final = Immediate(b"")
+
+
+def _define(syntax: str, summary: str, kind: bytes, *, joins: bool) -> None:
+    @SUBSCRIPTIONS.command(
+        syntax, "pubsub noscript loading stale", summary, level=Since.MESSAGES, is_raw=True
+    )
+    def run(context: NodeContext) -> CommandResult:
+        return _change(context, kind, joins=joins)
+
+
+_define("SUBSCRIBE channel [channel ...]", "Subscribes to channels.", CHANNEL, joins=True)
+_define(
+    "PSUBSCRIBE pattern [pattern ...]",
+    "Subscribes to the channels that match patterns.",
+    PATTERN,
+    joins=True,
+)
+_define(
+    "SSUBSCRIBE shardchannel [shardchannel ...]",
+    "Subscribes to shard channels, which `SPUBLISH` reaches.",
+    SHARD_CHANNEL,
+    joins=True,
+)
+_define(
+    "UNSUBSCRIBE [channel [channel ...]]",
+    "Unsubscribes from the given channels, or from all.",
+    CHANNEL,
+    joins=False,
+)
+_define(
+    "PUNSUBSCRIBE [pattern [pattern ...]]",
+    "Unsubscribes from the given patterns, or from all.",
+    PATTERN,
+    joins=False,
+)
+_define(
+    "SUNSUBSCRIBE [shardchannel [shardchannel ...]]",
+    "Unsubscribes from the given shard channels, or from all.",
+    SHARD_CHANNEL,
+    joins=False,
+)
+
+
+def _change(context: NodeContext, kind: bytes, *, joins: bool) -> CommandResult:
+    connection, broker = context.connection, context.part(Broker)
+    names = context.arguments[1:]
+    limit = MAX_PATTERN_BYTES if kind == PATTERN else MAX_CHANNEL_BYTES
+    if joins and longest_argument(names) > limit:
+        what = "pattern" if kind == PATTERN else "channel"
+        raise RefusedError(f"{what} exceeds maximum allowed size ({limit} bytes)")
+    if connection.has_unanswered:
+        return Wait(WaitReason.EARLIER_REPLIES)
+    broker.request(connection, kind, names, context.now, joins=joins)
+    return _NO_REPLY
+
+
+def continue_subscribing(connection: Connection, parts: NodeParts, now: int) -> bool:
+    """Ends the wait for confirmations if the next request is another subscription command.
+
+    That command must be certain to be accepted immediately, since an error would overtake the
+    confirmations. It must also list its channels or patterns: otherwise its meaning depends on the
+    effect of the earlier commands.
+
+    Returns:
+        Whether the next request must be handled now.
+    """
+    last, following = connection.command, connection.unread[0]
+    if (
+        last is None
+        or last.group != SUBSCRIPTIONS.group
+        or not 1 < len(following) <= MANY_ARGUMENTS
+    ):
+        return False
+    command = SUBSCRIPTIONS.commands.get(following[0].upper())
+    return (
+        command is not None
+        and longest_argument(following) <= MAX_PATTERN_BYTES
+        and parts.get(Authorizer).admits_at_once(connection, command, following)
+        and parts.get(Broker).interrupt_wait(connection, now)
+    )
+
+
+def ping_as_subscriber(context: NodeContext, reply: Reply) -> CommandResult:
+    """Answers a `PING` after all messages that were published before it, on any node."""
+    connection = context.connection
+    if connection.has_unanswered:
+        return Wait(WaitReason.EARLIER_REPLIES)
+    encoded = b"" if context.state.muted_requests else context.encode(reply)
+    context.part(Broker).ping(connection, encoded, context.now)
+    return _NO_REPLY
+
+
+def check_while_subscribed(
+    state: ConnectionState, command: Definition, arguments: Arguments, level: int
+) -> None:
+    """Raises `RefusedError` unless a subscribed client may make a call."""
+    if state.protocol == 2 and Trait.WHILE_SUBSCRIBED not in command.traits:
+        command.syntax.check_length(arguments)
+        if command.subcommands is not None and len(arguments) > 1:
+            command.subcommands.resolve(arguments[1:], level)
+        error = RefusedError(
+            f"Can't execute '{command.name_of(arguments)}': only (P|S)SUBSCRIBE / "
+            "(P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+        )
+        raise state.transactions.refuse(command, error)

@@ -1,0 +1,1 @@
+"""What Redis Sentinel clients see: the master that a node names, and the commands."""
