@@ -1,10 +1,11 @@
 """The stages through which a link's requests pass."""
 
+import pytest
 from tests.client.pipelines.memory_driver import Driver, crash_all, repair, started
 from tests.node.memory_cluster import SECOND
 
 from quorate.client.core.engine.interface import DriverCall
-from quorate.client.core.pipelines.requests import IN_SESSION, LinkRequest
+from quorate.client.core.pipelines.requests import FREELY, IN_SESSION, LinkRequest
 from quorate.client.core.pipelines.stages import MOVES, LinkStage
 
 
@@ -46,3 +47,17 @@ def test_postponed_write_that_was_not_executed_stays_so():
     driver.call("CONFIG SET maxmemory 0")
     driver.idle(SECOND)
     assert driver.call("GET k") == [None]
+
+
+@pytest.mark.parametrize("stage", [LinkStage.QUEUED, LinkStage.SENT, LinkStage.ANSWERED])
+def test_read_of_a_discarded_link_starts_again_on_another(stage):
+    """After Ctrl-C inside a link, its driver passes the reads to a new one. An assertion failed."""
+    cluster = started()
+    discarded, driver = Driver(cluster), Driver(cluster, seed=1)
+    driver.call("SET k v")
+    request, ended = LinkRequest([[b"GET", b"k"]], FREELY, driver.route.profile), []
+    discarded.submit(DriverCall(request, None, lambda _: None))
+    discarded.run_until(lambda: request.stage == stage)
+    driver.submit(DriverCall(request, None, ended.append))
+    driver.run_until(lambda: ended)
+    assert ended == [[b"v"]]

@@ -82,6 +82,8 @@ class CommandLink(RoutedCore):
         if request.repeat is IN_SESSION:
             self._queues.add_new(request, now)
         else:
+            if request.repeat is FREELY:  # it may come from a link that its driver has discarded
+                request.stage = LinkStage.IDLE
             request.move_to(LinkStage.QUEUED)
             self._unsent[request] = None
         if request.generation is not None and request.generation != self._batches.generation:

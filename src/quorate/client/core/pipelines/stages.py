@@ -6,6 +6,7 @@
 
 A write moves back only when it is certain that it has had no effect. A request that fails ends as
 `IDLE` if that is certain, and otherwise as `UNKNOWN`. The requests in a batch move together.
+A read may start again from any stage, because a driver replaces a link that Ctrl-C has interrupted.
 
 `LinkRequest.stage` is the only record of where a request is. It does not say who waits for the
 request (see `LinkCalls`), because a write that was sent stays in its batch when its caller leaves.
