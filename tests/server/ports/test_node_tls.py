@@ -33,9 +33,9 @@ def lock_key(_authority, own):
     ("spoil", "message"),
     [
         (lambda _, own: own.key.unlink(), "cannot read .*node-1.key: No such file"),
-        (lambda _, own: own.key.write_text(""), "node-1.key holds no private key"),
+        (lambda _, own: own.key.write_text(""), "node-1.key: it is empty"),
         (lambda _, own: own.cert.write_bytes(b"0\x82"), "node-1.crt has to hold certificates"),
-        (lambda a, _: a.ca.write_text(""), "ca.crt has to hold certificates"),
+        (lambda a, _: a.ca.write_text(""), "ca.crt: it is empty"),
         (lambda a, _: shutil.copy(a.ca, a.directory / "ca.crl"), "ca.crl has to hold lists"),
         (lambda a, own: shutil.copy(a.issue("x").key, own.key), "is not the key of"),
         (lock_key, "has a pass phrase"),
