@@ -1,7 +1,8 @@
 """Counts the jobs that Sidekiq, BullMQ, Celery and RQ lose or repeat when servers or workers fail.
 
-    python -m benchmarks.speed.jobs [--kill-workers] [--runs 3] [--rounds 1] [--jobs N]
-        [--job-ms MS] [--late-s 8] [--nodes VERSION] [--directory build/run/jobs] [ROW ...]
+    python -m benchmarks.speed.jobs [--kill-workers | --kill-proxies] [--runs 3] [--rounds 1]
+        [--jobs N] [--job-ms MS] [--late-s 8] [--seed 1] [--nodes VERSION]
+        [--directory build/run/jobs] [ROW ...]
 
 `make bench-jobs` installs the libraries and runs all rows. It needs Node.js, Sidekiq 6 with
 Debian's `ruby-gitlab-sidekiq-fetcher`, and permission to create network namespaces. Rows named
@@ -21,6 +22,14 @@ except for RQ, of workers.
 busy workers, which are replaced at once. In rows with a proxy each worker has its own, and half of
 the kills hit that proxy too. A job is *rerun* if it started again because a killed worker was
 running or acknowledging it. Any other second run is a *duplicate*.
+
+**Proxy kills.** With `--kill-proxies`, which needs curl, each worker has its own proxy. Each round
+sends SIGKILL to ten proxies of busy workers, after delays drawn from `--seed`, and replaces them.
+No worker is killed, but RQ's exit by themselves. The producer's proxy stays alive, and gets batches
+of `--jobs` until the last kill. A job that has left its queue and never ran is *lost* if no worker
+received it. Otherwise it was *dropped* by a worker whose next command failed. Jobs that the library
+itself *redelivered* do not count as duplicates. *Recovered* and *unrecovered* are the proxies' own
+counts of takes, which are read just before each kill and at the end.
 
 A run ends when the library has had time to redeliver, and no job has run for `--late-s`. A job that
 is still stored then is *stranded*, not lost. After server faults, RQ needs `--late-s 90`.
@@ -52,7 +61,14 @@ from benchmarks.harness.jobs.programs import (
     run_without_faults,
     wait_for_event,
 )
-from benchmarks.harness.jobs.schedules import FAILOVERS, OUTAGES, Kills, Schedule
+from benchmarks.harness.jobs.schedules import (
+    FAILOVERS,
+    OUTAGES,
+    Flood,
+    Kills,
+    Schedule,
+    kill_proxies,
+)
 from benchmarks.harness.jobs.servers import QuorateServers, RedisServers, Servers
 from benchmarks.harness.networks.hosts import Network
 from benchmarks.harness.tables import format_table
@@ -99,13 +115,20 @@ ROWS = {
     "celery-quorate-once": Row(programs.celery("quorate.Redis")),
     "rq-redis": Row(programs.rq("Sentinel"), RedisServers),
     "rq-quorate": Row(programs.rq("Sentinel")),
+    "rq-proxy": Row(programs.rq("proxy")),
     "rq-quorate-once": Row(programs.rq("quorate.Redis")),
 }
 
+PROXY_KILL_ROWS = ("sidekiq-proxy", "rq-proxy", "celery-proxy")
+"""The libraries that lose a job if the reply to a take is lost."""
+
+PROXY_HTTP = "127.0.0.1:9379"
 JOBS_PER_ROUND = 5_000
 KILLS_PER_ROUND = 10
 JOBS_PER_KILL = 100
 KILLED_JOB_MS = 100
+FLOOD_BATCH_JOBS = 1_000
+FLOOD_JOB_MS = 1
 WARM_UP_JOBS = 50
 WARM_UP_S = 2.0
 RATE_SHARE = 10
@@ -114,21 +137,21 @@ Figures = dict[str, str]
 """The results of one run, by column."""
 
 
-def wait_for_late_jobs(ledger: Ledger, jobs: range, late_s: float) -> None:
+def wait_for_late_jobs(ledger: Ledger, late_s: float) -> None:
     """Returns when no job has run for `late_s`."""
     last_run_s = now_s()
     while (rest_s := last_run_s + late_s - now_s()) > 0:
         time.sleep(rest_s)
         ledger.read()
-        last_run_s = max([last_run_s, *ledger.times_s("ran", jobs)])
+        last_run_s = max([last_run_s, *(runs[-1].time_s for runs in ledger.lines("ran").values())])
 
 
 @contextlib.contextmanager
 def deployed(
     row: Row, directory: Path, arguments: argparse.Namespace
 ) -> Iterator[tuple[Servers, Supervisor, Ledger]]:
-    """Starts servers and workers. Afterwards, waits for late jobs and completes the ledger."""
-    jobs, has_proxy = range(arguments.jobs), row.program.client == "proxy"
+    """Starts servers and workers. Afterwards, completes the ledger."""
+    has_proxy = row.program.client == "proxy"
     shutil.rmtree(directory, ignore_errors=True)
     with contextlib.closing(Network(4, directory)) as network:
         servers = row.system(network)
@@ -136,7 +159,7 @@ def deployed(
             host.node_program = arguments.nodes
         servers.start()
         if has_proxy:
-            servers.start_proxy(*row.proxy_options)
+            servers.start_proxy(f"--listen-http={PROXY_HTTP}", *row.proxy_options)
         ledger = Ledger(directory / "ledger")
         with Supervisor(
             row.program,
@@ -144,15 +167,13 @@ def deployed(
             ledger,
             traces_losses=True,
             job_s=arguments.job_ms / 1000,
-            has_worker_proxies=has_proxy and arguments.kill_workers,
+            has_worker_proxies=has_proxy and (arguments.kill_workers or arguments.kill_proxies),
         ) as supervisor:
-            warm_up = range(jobs.stop, jobs.stop + WARM_UP_JOBS)
+            warm_up = range(arguments.jobs, arguments.jobs + WARM_UP_JOBS)
             run_without_faults(supervisor, ledger, warm_up, WARM_UP_S)
             yield servers, supervisor, ledger
-            wait_for_late_jobs(ledger, jobs, arguments.late_s)
         finish(supervisor.inspect())
     ledger.read()
-    assert ledger.count("accepted", jobs) == len(jobs)
 
 
 def fail_servers(row: Row, directory: Path, arguments: argparse.Namespace) -> Figures:
@@ -165,6 +186,7 @@ def fail_servers(row: Row, directory: Path, arguments: argparse.Namespace) -> Fi
         wait_for_event(ledger, "accepted", jobs, 1)
         faults_s = schedule.inject(servers)
         finish(producer)
+        wait_for_late_jobs(ledger, arguments.late_s)
     pauses_s = ledger.pauses_s(jobs, faults_s)
     report(f"  seconds of each pause: {' '.join(f'{each:.2f}' for each in pauses_s)}")
     return harm(row, supervisor, ledger, jobs) | {
@@ -185,11 +207,42 @@ def kill_workers(row: Row, directory: Path, arguments: argparse.Namespace) -> Fi
         kills.inject(supervisor)
         time.sleep(max(0.0, row.program.recovery_s - arguments.late_s))
         finish(producer)
+        wait_for_late_jobs(ledger, arguments.late_s)
     return harm(row, supervisor, ledger, jobs) | {"rerun": str(ledger.rerun(jobs))}
 
 
+def fail_proxies(row: Row, directory: Path, arguments: argparse.Namespace) -> Figures:
+    first_job = arguments.jobs + WARM_UP_JOBS
+    with deployed(row, directory, arguments) as (servers, supervisor, ledger):
+        flood = Flood(supervisor, ledger, range(first_job, first_job + arguments.jobs))
+        kills = KILLS_PER_ROUND * arguments.rounds
+        counters = kill_proxies(supervisor, flood, kills, arguments.seed)
+        flood.finish()
+        wait_for_late_jobs(ledger, arguments.late_s)
+        counters += servers.proxy_counters(PROXY_HTTP)
+        for worker in range(row.program.workers):
+            counters += supervisor.proxy_counters(worker)
+    jobs = range(first_job, flood.batch.stop)
+    missed, repeated = ledger.missed(jobs), ledger.repeated(jobs)
+    redelivered = repeated.pop("redelivered", 0)
+    report(f"  duplicated: {by_cause(repeated)}")
+    figures = {
+        "jobs": len(jobs),
+        "lost": missed["not received"],
+        "duplicated": repeated.total(),
+        "dropped": missed["received"],
+        "still queued": ledger.held(jobs)["queued"],
+        "redelivered": redelivered,
+        "recovered": counters["recovered_takes"],
+        "unrecovered": counters["unrecovered_takes"],
+        "restarts": supervisor.restarts,
+    }
+    return {column: str(count) for column, count in figures.items()}
+
+
 def harm(row: Row, supervisor: Supervisor, ledger: Ledger, jobs: range) -> Figures:
-    """Returns the figures that both kinds of run share, and reports their causes."""
+    """Returns the figures of server faults and worker kills, and reports their causes."""
+    assert ledger.count("accepted", jobs) == len(jobs)
     outcomes = {
         "lost": ledger.lost(jobs, pops_plainly=row.program.pops_plainly),
         "stranded": ledger.held(jobs),
@@ -207,6 +260,8 @@ def measure(name: str, arguments: argparse.Namespace) -> dict[str, str]:
     run, title, kind = fail_servers, row.title, "servers"
     if arguments.kill_workers:
         run, title, kind = kill_workers, f"{row.title}, kills", "workers"
+    elif arguments.kill_proxies:
+        run, title, kind = fail_proxies, f"{row.title}, proxy kills", "proxies"
     for number in range(1, arguments.runs + 1):
         report(f"{name}, run {number}")
         runs.append(run(row, arguments.directory.absolute() / kind / f"{name}-{number}", arguments))
@@ -220,18 +275,27 @@ def by_cause(counts: Counter[str]) -> str:
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("rows", nargs="*", metavar="ROW", help=", ".join(ROWS))
-    parser.add_argument("--kill-workers", action="store_true", help="instead of failing servers")
+    victims = parser.add_mutually_exclusive_group()
+    victims.add_argument("--kill-workers", action="store_true", help="instead of failing servers")
+    victims.add_argument("--kill-proxies", action="store_true", help="instead of failing servers")
+    parser.add_argument("--seed", type=int, default=1, help="of the moments of proxy kills")
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--rounds", type=int, default=1, help="of faults in each run")
     parser.add_argument("--jobs", type=int, help="default: 5,000 per round, or 1,000 with kills")
-    parser.add_argument("--job-ms", type=float, help="default: 0, or 100 with kills")
+    parser.add_argument("--job-ms", type=float, help="default: 0, or 100 with worker kills")
     parser.add_argument("--nodes", type=program_of, default=QUORATE, help="a commit or a checkout")
     parser.add_argument("--late-s", type=float, default=8)
     parser.add_argument("--directory", type=Path, default=Path("build/run/jobs"))
     arguments = parser.parse_args()
     if unknown := set(arguments.rows) - set(ROWS):
         parser.error(f"no row is named {min(unknown)}; choose from {', '.join(ROWS)}")
-    kills = arguments.kill_workers
+    if arguments.kill_proxies:
+        arguments.rows = arguments.rows or list(PROXY_KILL_ROWS)
+        arguments.jobs = FLOOD_BATCH_JOBS if arguments.jobs is None else arguments.jobs
+        arguments.job_ms = FLOOD_JOB_MS if arguments.job_ms is None else arguments.job_ms
+        if not set(arguments.rows) <= set(PROXY_KILL_ROWS):
+            parser.error(f"--kill-proxies has only the rows {', '.join(PROXY_KILL_ROWS)}")
+    kills = arguments.kill_workers or arguments.kill_proxies
     if arguments.jobs is None:
         per_round = KILLS_PER_ROUND * JOBS_PER_KILL if kills else JOBS_PER_ROUND
         arguments.jobs = arguments.rounds * per_round
@@ -251,7 +315,8 @@ def parse_arguments() -> argparse.Namespace:
 def main() -> None:
     arguments = parse_arguments()
     exit_if_impossible()
-    print(f"{arguments.jobs:,} jobs of {arguments.job_ms:g} ms in each run\n")
+    unit = "batch" if arguments.kill_proxies else "run"
+    print(f"{arguments.jobs:,} jobs of {arguments.job_ms:g} ms in each {unit}\n")
     for number, name in enumerate(arguments.rows):
         cells = measure(name, arguments)
         table = format_table(list(cells), [list(cells.values())])

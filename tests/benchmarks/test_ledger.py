@@ -73,6 +73,20 @@ def test_interrupted_job_that_never_ends_is_lost(ledger_of):
     assert ledger.rerun(JOBS) == 0
 
 
+@pytest.mark.parametrize(
+    ("lines", "missed"),
+    [
+        ([], {"not received": 1}),
+        (["held 1 intermediate"], {"not received": 1}),
+        (["received 1 -", "held 1 intermediate"], {"received": 1}),
+        (["held 1 queued"], {}),
+        (["ran 1 a"], {}),
+    ],
+)
+def test_job_is_missed_if_it_left_its_queue_and_never_ran(ledger_of, lines, missed):
+    assert ledger_of("accepted 1 1", *lines).missed(JOBS) == missed
+
+
 def test_worker_is_busy_until_its_job_ends(ledger_of):
     ledger = ledger_of("started 1 70", "started 2 71", "ran 2 a")
     assert (ledger.is_busy(70), ledger.is_busy(71)) == (True, False)

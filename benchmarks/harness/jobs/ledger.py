@@ -16,7 +16,7 @@ Two events show which jobs a kill has interrupted:
 Three more events show where Celery, which takes its jobs with a plain pop, has lost one:
 
     pushed       at the end, the data has the bit that was set in one transaction with the push.
-    received     a reply to BRPOP has brought the job to a worker.
+    received     a reply to BRPOP has brought the job to a worker. RQ records its moves so too.
     unanswered   a BRPOP has ended without a reply. It has no job.
 
 The applications in `defaults/` also record these events:
@@ -96,6 +96,11 @@ class Ledger:
         started, ran = self._events["started"], self._events["ran"]
         return any(started[job][-1].detail == str(pid) for job in started.keys() - ran.keys())
 
+    def workers_since(self, time_s: float) -> set[int]:
+        """Returns the ids of the processes that have started a job after this time."""
+        latest = (lines[-1] for lines in self._events["started"].values())
+        return {int(line.detail) for line in latest if line.time_s > time_s}
+
     def lines(self, event: str) -> Mapping[int, Sequence[Line]]:
         """Returns the lines with this event, by job."""
         return self._events[event]
@@ -168,6 +173,18 @@ class Ledger:
             else:
                 causes["unexplained"] += 1
         return causes
+
+    def missed(self, jobs: range) -> Counter[str]:
+        """Counts the jobs that have left their queue but not run, by whether a worker got them.
+
+        Sidekiq records no `received`, so all of its missed jobs count as not received.
+        """
+        held, received = self._events["held"], self._events["received"]
+        return Counter(
+            "received" if job in received else "not received"
+            for job in self._not_run(jobs)
+            if job not in held or held[job][0].detail != "queued"
+        )
 
     def rerun(self, jobs: range) -> int:
         """Counts the jobs that started again only because their worker was killed."""

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -34,6 +35,7 @@ _SUPERVISE_S = 0.1
 _BUSY_POLL_S = 0.02
 _KILL_JITTER_S = 1.0
 _FIRST_WORKER_PROXY_PORT = 6380
+_FIRST_WORKER_PROXY_HTTP_PORT = 9380
 SIDEKIQ_MISSING = "Sidekiq or its fetcher is missing: apt-get install ruby-gitlab-sidekiq-fetcher"
 
 
@@ -91,7 +93,7 @@ def rq(client: str) -> Program:
     """The default class of workers forks for each job, and would measure little else."""
     worker = (*PYTHON, "rq.cli", "worker", f"--config={_RQ}", "--worker-class=rq.SimpleWorker")
     worker += ("--quiet", "--maintenance-interval=5", "--worker-ttl=20")
-    if client != "Sentinel":
+    if client == "quorate.Redis":
         worker += (f"--connection-class={client}",)
     return Program("RQ", client, (*PYTHON, _RQ), worker, workers=6, recovery_s=90)
 
@@ -229,6 +231,24 @@ class Supervisor:
                 victim.wait()
             self._workers[number] = self._start_worker(number)
 
+    def busy_workers(self, since_s: float) -> list[int]:
+        """Returns the numbers of the workers that have started a job after this time."""
+        self._ledger.read()
+        pids = self._ledger.workers_since(since_s)
+        return [number for number, worker in enumerate(self._workers) if worker.pid in pids]
+
+    def proxy_counters(self, number: int) -> Counter[str]:
+        assert isinstance(self._servers, QuorateServers)
+        return self._servers.proxy_counters(_http_address(number))
+
+    def kill_proxy(self, number: int) -> None:
+        """Sends SIGKILL to a worker's proxy, but not to the worker, and replaces the proxy."""
+        with self._lock:
+            proxy = self._proxies.pop(number)
+            proxy.kill()
+            proxy.wait()
+            self._ensure_proxy(number)
+
     def __enter__(self) -> Self:
         self._start_workers()
         self._thread.start()
@@ -273,7 +293,8 @@ class Supervisor:
         assert isinstance(self._servers, QuorateServers)
         address = f"127.0.0.1:{_FIRST_WORKER_PROXY_PORT + number}"
         if number not in self._proxies:
-            self._proxies[number] = self._servers.start_proxy(address=address)
+            option = f"--listen-http={_http_address(number)}"
+            self._proxies[number] = self._servers.start_proxy(option, address=address)
         return address
 
     def _start(
@@ -283,6 +304,10 @@ class Supervisor:
             return self._host.start(
                 *command, env=self._environment, stdin=stdin, stdout=log, stderr=log
             )
+
+
+def _http_address(worker: int) -> str:
+    return f"127.0.0.1:{_FIRST_WORKER_PROXY_HTTP_PORT + worker}"
 
 
 PRODUCER_TIMEOUT_S = 600.0

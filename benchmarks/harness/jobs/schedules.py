@@ -1,18 +1,24 @@
 """The faults that `benchmarks.speed.jobs` injects, and their times."""
 
+import random
 import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from benchmarks.harness.jobs.ledger import now_s
-from benchmarks.harness.jobs.programs import Supervisor
-from benchmarks.harness.jobs.servers import Servers
+from benchmarks.harness.jobs.ledger import Ledger, now_s
+from benchmarks.harness.jobs.programs import Supervisor, finish
+from benchmarks.harness.jobs.servers import Servers, wait_for
 
 _LEAD_S = 3.0
 _CALM_S = 6.0
 _KILL_INTERVAL_S = 4.0
 _KILL_RESERVE_S = 8.0
 """Slow restarts delay the kills, and the last kill still needs a busy worker."""
+_BUSY_S = 0.2
+"""A worker is under load if it has started a job this recently."""
+_PROXY_KILL_JITTER_S = 0.5
+"""Longer than a worker needs for a job, or the kills would favour one of its steps."""
 _TRIAL_LOOPS = 10_000_000
 _SCRIPT_MARGIN = 1.3
 """The trial also measures the start of a client, and the script must not be too short."""
@@ -60,6 +66,54 @@ class Kills(NamedTuple):
         for number in range(self.total):
             time.sleep(max(0.0, first_s + number * _KILL_INTERVAL_S - now_s()))
             supervisor.kill_busy_worker(with_proxy=number >= self.total // 2)
+
+
+class Flood:
+    """Sends batch after batch of jobs at full speed, so that the workers always have work.
+
+    Attributes:
+        batch: the latest batch. The next one has the same size, and follows its numbers.
+    """
+
+    def __init__(self, supervisor: Supervisor, ledger: Ledger, first_batch: range) -> None:
+        self.batch = first_batch
+        self._supervisor = supervisor
+        self._ledger = ledger
+        self._producer = supervisor.produce(first_batch, 0)
+
+    def keep_up(self) -> None:
+        """Starts the next batch if the latest is sent, and half of it has run."""
+        if self._producer.poll() is None:
+            return
+        self.finish()
+        if self._ledger.count("ran", self.batch) >= len(self.batch) / 2:
+            self.batch = range(self.batch.stop, self.batch.stop + len(self.batch))
+            self._producer = self._supervisor.produce(self.batch, 0)
+
+    def finish(self) -> None:
+        finish(self._producer)
+
+
+def kill_proxies(supervisor: Supervisor, flood: Flood, kills: int, seed: int) -> Counter[str]:
+    """Kills the proxies of busy workers at random moments. Returns the killed proxies' counters."""
+    rng, counters = random.Random(seed), Counter[str]()
+    restarts_s: dict[int, float] = {}
+
+    def busy_workers() -> list[int]:
+        flood.keep_up()
+        since_s = now_s() - _BUSY_S
+        return [
+            each for each in supervisor.busy_workers(since_s) if restarts_s.get(each, 0) < since_s
+        ]
+
+    for _ in range(kills):
+        workers = wait_for(busy_workers, "a busy worker")
+        worker = workers[int(rng.random() * len(workers))]  # `choice` may draw several numbers
+        time.sleep(rng.uniform(0, _PROXY_KILL_JITTER_S))
+        counters += supervisor.proxy_counters(worker)
+        supervisor.kill_proxy(worker)
+        restarts_s[worker] = now_s()
+    return counters
 
 
 def _failure(kind: str, *, of_leader: bool) -> Fault:

@@ -6,10 +6,12 @@ server to replicas and clients alike. So both systems run in network namespaces.
 
 import contextlib
 import json
+import re
 import signal
 import subprocess
 import time
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TypeVar
@@ -156,10 +158,19 @@ class QuorateServers(Servers):
         host = self.application_host
         servers = ",".join(each.client for each in self.hosts)
         command = (*program, "proxy", f"--servers={servers}", f"--listen={address}", *options)
+        command = ("env", f"RUNTIME_DIRECTORY={host.directory}", *command)  # hosts share /tmp
         with (host.directory / "proxy.log").open("ab") as log:
             proxy = host.start(*command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         self.wait_until_serving(address)
         return proxy
+
+    def proxy_counters(self, http_address: str) -> Counter[str]:
+        """Returns a proxy's counters that have no labels, by their names."""
+        request = ("curl", "--silent", "--noproxy", "*", f"http://{http_address}/metrics")
+        text = self.application_host.run(*request).stdout
+        counters = re.findall(r"^quorate_proxy_(\w+)_total (\d+)$", text, re.MULTILINE)
+        assert counters, text
+        return Counter({name: int(count) for name, count in counters})
 
     def leader(self) -> Host:
         return wait_for(lambda: next(filter(self._leads, self.hosts), None), "a leader")
