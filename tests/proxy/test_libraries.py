@@ -93,29 +93,6 @@ def test_rest_of_a_pipeline_fails_at_once_although_it_is_read_later():
     assert rig.scheduler.now - began < 4_600_000
 
 
-# ---------------------------------------------------------------------- warnings
-
-
-@pytest.mark.parametrize(
-    ("library", "setting"), [("GlidePy 2.6", "request_timeout"), ("redis-rs 1.6.0", "set_response")]
-)
-def test_library_whose_defaults_are_unsafe_is_reported_once(library, setting):
-    rig = Rig()
-    rig.connect(library), rig.connect(library)
-    (warning,) = rig.host.warnings
-    assert setting in warning
-
-
-def test_client_that_times_out_first_is_reported():
-    rig = Rig()
-    client = rig.connect()
-    client.call("SET n 0")
-    crash_before_reply(rig, client, "INCR n")
-    rig.run(1)
-    client.leave()
-    assert "raise the client's timeout" in rig.host.warnings[-1]
-
-
 # ---------------------------------------------------------------------- health checks
 
 

@@ -33,14 +33,14 @@ class ClientLibrary(NamedTuple):
     """Whether it fails commands that it cannot send in time, though it has no reply timeout."""
     discards_late_replies: bool = False
     """Whether it keeps the connection after a timeout. The proxy then cannot see it give up."""
+    listens_us: int = 0
+    """Set instead if it also times each command from its sending: how long a reply still counts."""
     blocking_margin_us: int | None = None
     """How long after a blocking command's own timeout a reply still counts, if that is fixed."""
     ignores_pushes: bool = False
     """Whether it skips unknown RESP3 pushes, and restarts its timeout at each byte of one."""
     is_celery_backend: bool = False
     """Whether the connection belongs to Celery's result backend, in a worker or anywhere else."""
-    warning: str = ""
-    """What the user has to change because the defaults cannot be made safe."""
 
 
 UNNAMED = ClientLibrary()
@@ -48,34 +48,20 @@ UNNAMED_GO_REDIS = ClientLibrary(times_whole_pipeline=True)
 """It announces no name before 9.2, or with `DisableIdentity`."""
 _NEVER_RESENDS = ClientLibrary(0, may_resend=False)
 _REDIS_PY_8 = ClientLibrary(4_500_000, ignores_pushes=True)
-_TOO_SHORT = (
-    "{} gives up on a command after {} by default, which is shorter than a failover. The command "
-    "may still be executed, and a popped element is then lost. Set {} to 5 s or more, and start "
-    "the proxy with a shorter --timeout"
-)
 _LIBRARIES = {
     rb"go-redis": ClientLibrary(times_whole_pipeline=True),
     rb"ioredis|jedis|rueidis|valkey[ (]": _NEVER_RESENDS,
     rb"iovalkey": ClientLibrary(may_resend=False),
     rb"node-redis": _NEVER_RESENDS._replace(times_sending=True),
-    rb"lettuce": ClientLibrary(55_000_000, may_resend=False, discards_late_replies=True),
-    rb"se\.redis": ClientLibrary(4_500_000, may_resend=False, discards_late_replies=True),
+    rb"lettuce": ClientLibrary(55_000_000, may_resend=False, listens_us=55_000_000),
+    rb"se\.redis": ClientLibrary(4_500_000, may_resend=False, listens_us=4_500_000),
     rb"redis-py\(celery\S* [4-7]\.": _NEVER_RESENDS._replace(is_celery_backend=True),
     rb"redis-py\(celery": _REDIS_PY_8._replace(may_resend=False, is_celery_backend=True),
     rb"redis-py\S* [4-7]\.": ClientLibrary(0),
     rb"redis-py": _REDIS_PY_8,
     rb"redis-rb|redis-client\(redis-rb": ClientLibrary(900_000, discards_late_replies=True),
-    rb"glide": ClientLibrary(
-        may_resend=False,
-        discards_late_replies=True,
-        blocking_margin_us=400_000,
-        warning=_TOO_SHORT.format("Valkey GLIDE", "250 ms", "`request_timeout`"),
-    ),
-    rb"redis-rs\S* [1-9]": ClientLibrary(
-        may_resend=False,
-        discards_late_replies=True,
-        warning=_TOO_SHORT.format("Asynchronous redis-rs", "500 ms", "`set_response_timeout`"),
-    ),
+    rb"glide": ClientLibrary(may_resend=False, listens_us=200_000, blocking_margin_us=400_000),
+    rb"redis-rs\S* [1-9]": ClientLibrary(may_resend=False, listens_us=450_000),
 }
 """By the start of the lowercase `LIB-NAME`, a space and `LIB-VER`. The first match applies."""
 

@@ -42,7 +42,7 @@ class _BlockedCall:
     def __init__(self, client: ProxyClient, command: BlockingCommand) -> None:
         self._client = client
         self._command = command
-        self._deadline = client.pipeline.blocking_deadline(command.timeout_us)
+        self._deadline = client.pipeline.blocking_deadline(command)
         began_at = client.links.sender.now
         self._ends_at = began_at + command.timeout_us if command.timeout_us else None
 

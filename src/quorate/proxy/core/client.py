@@ -8,7 +8,8 @@ client between two commands, because it does not resend commands that were answe
 
 **A client that has disconnected** may have closed without reading, so its commands are still
 executed. They are dropped in an outage, or if the client seems to have timed out, because it may
-then resend them. End of input counts as a disconnect, since TCP does not distinguish the two.
+then resend them (see `resends`). End of input counts as a disconnect, since TCP does not
+distinguish the two.
 """
 
 import enum
@@ -20,6 +21,7 @@ from typing import Final
 from quorate.client.core.engine.route import Profile, Route
 from quorate.client.core.pipelines.requests import FREELY, LinkRequest, Repeat, Words
 from quorate.client.core.pipelines.subscriber import MAX_UNREAD_BYTES
+from quorate.node.calls.replies import UNKNOWN
 from quorate.node.definitions.parser import Parser
 from quorate.node.limits import NodeLimits
 from quorate.node.parts import COMMAND_TABLE
@@ -40,11 +42,12 @@ from quorate.proxy.core.links import LARGE_BYTES, ProxyHost, ProxyLinks, ReplyMe
 from quorate.proxy.core.login_attempts import LoginAttempts
 from quorate.proxy.core.output import ClientOutput, ClientSocket
 from quorate.proxy.core.pinned import Pin, PushedInvalidation
-from quorate.proxy.core.pipeline import Pipeline
-from quorate.proxy.core.resends import ExpectedResends
+from quorate.proxy.core.pipeline import RESENT, Pipeline
+from quorate.proxy.core.resends import ExpectedResends, FirstWrites
 from quorate.proxy.core.settings import ProxySettings
 from quorate.proxy.core.undelivered import Undelivered
 from quorate.proxy.core.waiters import Waiters
+from quorate.raft.deadlines import earliest
 from quorate.wire.resp_reply import RespVersion, encode_error
 
 TIMED_OUT_AFTER_US = 900_000
@@ -274,8 +277,6 @@ class ProxyClient:
         """Sets one of `ClientContext.names`, and identifies the client's library again."""
         self.context.set_name(attribute, value)
         self.habits.announce(*self.context.names)
-        if self.habits.library.warning and self.shared.settings.timeout_us is None:
-            self.shared.warn_once(self.habits.library.warning)
 
     def unblock(self, result: object) -> bool:
         """Interrupts the wait of a blocking command. Returns whether there was one."""
@@ -373,11 +374,11 @@ class ProxyClient:
         self._enter(_LEFT)
         self._recover_held_takes()
         self.links.limit_outages(LEFT_OUTAGE_US, request := self.execution.request)
-        if self.execution.is_blocked:
+        is_waiting = not self.execution.is_idle
+        if self.execution.is_blocked or (is_waiting and self._waited_us >= TIMED_OUT_AFTER_US):
             self.end()
-        elif not self.execution.is_idle and self._waited_us >= TIMED_OUT_AFTER_US:
-            self._note_timeout(request)
-            self.end()
+        if is_waiting:
+            self._expect_resend(request)
         self._execute()
         self._limit_wait_after_leaving()
 
@@ -389,6 +390,8 @@ class ProxyClient:
             self._put_back(self.output.withdraw())
 
     def disconnected(self) -> None:
+        if self.is_open and self.execution.is_idle:  # a reset: the last reply was not read
+            self._expect_resend(None)
         self.output.note_disconnect()
         self.input_ended()
         self._execute()
@@ -397,17 +400,22 @@ class ProxyClient:
     def _waited_us(self) -> int:
         return self.now() - self.pipeline.waiting_since
 
-    def _note_timeout(self, request: LinkRequest | None) -> None:
-        is_write = request is not None and request.is_write
-        is_put_back = request is not None and request.is_private and request.has_pops
-        if self.pipeline.has_written or (is_write and not is_put_back):
+    def _expect_resend(self, request: LinkRequest | None) -> None:
+        """Remembers the writes of a client that has left without its replies, if it timed out."""
+        pipeline, writes = self.pipeline, self.pipeline.first_writes
+        has_timed_out = self.now() - pipeline.began_at >= TIMED_OUT_AFTER_US
+        if writes is None or not (has_timed_out or pipeline.rejection is RESENT):
+            return
+        if pipeline.has_written or (request is not None and request.is_write):
             self.shared.counters.count_abandoned_write()
-            if self.habits.library.may_resend:
-                self.warn(
-                    f"has disconnected after waiting {self._waited_us / 1e6:.1f} s for a write. If "
-                    "it resends the write, that may be a duplicate: raise the client's timeout, or "
-                    "give a shorter --timeout"
-                )
+            if not self.is_exempt_from_resends(writes):
+                only_write = None if pipeline.has_written else request
+                self.shared.resends.note_timeout(writes, self.habits.library, only_write)
+
+    def is_exempt_from_resends(self, writes: FirstWrites) -> bool:
+        """All workers send the same commands, and many of them exit after an error."""
+        is_worker = self.habits.is_worker or self.habits.policy is WAIT
+        return is_worker or any(map(self.shared.undelivered.is_take, writes.commands))
 
     def _limit_wait_after_leaving(self) -> None:
         """Limits the waits that `Sender.timeout_us` does not: pauses, and a pin's node search."""
@@ -455,11 +463,23 @@ class ProxyClient:
             self._enter(_LAST_COMMANDS)
         if has_commands:
             self.pipeline.restart_timeout(source.arrived_at)
-        elif self.phase not in _TAKES_INPUT:
+        elif self.phase in _TAKES_INPUT:
+            self._release_writes()
+        else:
             if source.error is not None:
                 self.output.add_replies([encode_error("ERR", str(source.error))], [])
             self.end()
         return has_commands
+
+    def _release_writes(self) -> None:
+        """Frees the answered writes, but not yet if the reply may cross the client's timeout."""
+        pipeline = self.pipeline
+        if (writes := pipeline.first_writes) is None or not self.input.is_empty:
+            return
+        if pipeline.waiting_since - pipeline.began_at < TIMED_OUT_AFTER_US:
+            pipeline.forget_writes(writes)
+        else:
+            self.shared.host.call_later(TIMED_OUT_AFTER_US, partial(pipeline.forget_writes, writes))
 
     def note_command(self, words: Words, *, follows_write: bool = False) -> bytes:
         """Notes what a command that starts now reveals about the client. Returns its name."""
@@ -504,6 +524,10 @@ class ProxyClient:
 
     def _add_replies(self, replies: list[bytes]) -> None:
         output, pops = self.output, self.links.take_pops()
+        if pops and self._is_too_late(pops[-1]):
+            self._put_back(pops[::-1])
+            replies, pops = [UNKNOWN] * len(replies), []
+            self.shared.counters.count_error(UNKNOWN, len(replies))
         self.shared.counters.count_commands(len(replies))
         if self.links.has_written:
             self.pipeline.note_write()
@@ -520,6 +544,11 @@ class ProxyClient:
             self._invalidations.note_replies()
             self._use_up_caching()
 
+    def _is_too_late(self, take: LinkRequest) -> bool:
+        """A request's deadline does not cover a stall of the proxy, or a wait for invalidations."""
+        deadline = self.pipeline.take_deadline(take.commands[0])
+        return deadline is not None and self.now() > deadline
+
     def _use_up_caching(self) -> None:
         """As in Redis, `CLIENT CACHING` outlasts only `CLIENT` commands and an open transaction."""
         pin, is_client = self.tracking_pin, self.input.last_command.startswith(b"client|")
@@ -535,7 +564,10 @@ class ProxyClient:
         link = links.link_for(request)
         request.reply_room = request.reply_room or self.shared.settings.max_buffer_bytes
         is_write = request.repeat is not FREELY
-        call = LinkCall(link, request, self.pipeline.deadline(is_write=is_write))
+        deadline = self.pipeline.deadline(is_write=is_write)
+        if request.has_pops:
+            deadline = earliest(deadline, self.pipeline.take_deadline(request.commands[0]))
+        call = LinkCall(link, request, deadline)
         if (pin := links.pin) is not None:
             call.may_reroute = link is pin and not is_write
             if not (call.may_reroute or pin.is_tracking or request.is_private):

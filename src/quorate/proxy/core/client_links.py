@@ -64,7 +64,7 @@ class ClientLinks:
         """Makes this and all later requests fail after an outage of this length."""
         self.sender.timeout_us = timeout_us
         if current is not None:
-            current.timeout_us, current.is_put_back = timeout_us, False  # it may be resent
+            current.timeout_us = timeout_us
 
     @property
     def is_subscribed(self) -> bool:

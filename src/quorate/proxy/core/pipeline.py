@@ -8,7 +8,7 @@ proxy may do depends on whether a resend would be harmless:
   keep waiting or disconnect.
 * **Once a write was executed or is in doubt**, a resend is a duplicate. The proxy then answers the
   whole pipeline before the client's timeout, and does not disconnect first. Libraries do not retry
-  after the proxy's errors, except as described in `resends`.
+  after the proxy's errors. `resends` handles those that do, and clients that time out first.
 
 A pipeline's end is not marked on the wire. The proxy treats input as a new pipeline if it has
 already sent the replies to all earlier input.
@@ -19,7 +19,9 @@ from typing import Final, NamedTuple
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import FEW_SCRIPTS, MANY_SCRIPTS, Words
-from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE
+from quorate.client.core.pipelines.waiting import BlockingCommand, blocking_command
+from quorate.client.core.pops import ATTEMPT
+from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE, UNKNOWN
 from quorate.protocol.client_libraries import DEFAULT_TIMEOUT_US, LONG_PIPELINE_US, UNNAMED
 from quorate.proxy.core.checks import EarlyChecks
 from quorate.proxy.core.execution import Exchange, Pause
@@ -27,6 +29,7 @@ from quorate.proxy.core.habits import ClientHabits
 from quorate.proxy.core.input import ClientInput
 from quorate.proxy.core.jobs.rules import WAIT, OutagePolicy
 from quorate.proxy.core.links import ProxyHost
+from quorate.proxy.core.resends import FirstWrites
 from quorate.wire.resp_reply import encode_error
 
 REJECTION_US = 10
@@ -64,6 +67,7 @@ def _exceeding(option: str) -> Rejection:
 
 
 OUTAGE: Final = Rejection(NOT_EXECUTED, READ_UNAVAILABLE)
+RESENT: Final = Rejection(UNKNOWN, READ_UNAVAILABLE)
 OUT_OF_TIME: Final = _exceeding("--timeout")
 OUT_OF_MEMORY: Final = _exceeding("--max-buffer-bytes")
 
@@ -90,6 +94,8 @@ class Pipeline:
         """When the client's timeout last restarted, if it restarts at each reply."""
         self.has_written = False
         """Whether a write was executed or is in doubt."""
+        self.first_writes: FirstWrites | None = None
+        """Set while the client may still time out and resend them."""
         self.has_early_data = False
         """Whether a command on data has arrived before the handshake was answered."""
         self.rejection: Rejection | None = None
@@ -138,6 +144,17 @@ class Pipeline:
 
     def note_write(self) -> None:
         self.has_written = True
+
+    def note_first_writes(self, writes: FirstWrites) -> None:
+        self.first_writes = writes
+
+    def forget_writes(self, writes: FirstWrites) -> None:
+        if self.first_writes is writes:
+            self.first_writes = None
+
+    def note_resend(self) -> None:
+        """Fails the pipeline. Any of its writes may have been executed in the first copy."""
+        self.has_written, self.rejection = True, RESENT
 
     def note_early_data(self) -> None:
         """Starts the timeout of the command on data. The handshake's replies do not restart it."""
@@ -193,8 +210,28 @@ class Pipeline:
         is_limited = self.has_written or self.has_early_data or self.is_rejected
         return self.deadline(is_write=False) if is_limited else None
 
-    def blocking_deadline(self, own_timeout_us: int) -> int | None:
-        """Returns the deadline for a blocking command. `own_timeout_us` is 0 for no timeout.
+    def take_deadline(self, take: Words) -> int | None:
+        """Returns when the library stops listening for a take, if it does not disconnect then.
+
+        Such a library times each command from its sending. If a blocking command's own timeout is
+        the longer one, the application must have raised the library's, or turned it off.
+        """
+        library, sent_at = self._habits.library, self._input.arrived_at
+        if not (listens_us := library.listens_us):
+            return None
+        if self._fixed_timeout_us is not None:
+            listens_us = self._fixed_timeout_us
+        if (blocking := blocking_command(take[2:] if take[0] == ATTEMPT else take)) is not None:
+            if not (own_us := blocking.timeout_us):
+                return None
+            if library.blocking_margin_us is not None:
+                return sent_at + own_us + library.blocking_margin_us
+            if listens_us and (own_us >= listens_us or self._fixed_timeout_us is not None):
+                listens_us += own_us
+        return sent_at + listens_us if listens_us else None
+
+    def blocking_deadline(self, command: BlockingCommand) -> int | None:
+        """Returns the deadline for a blocking command.
 
         Usually there is no deadline, so an outage looks like an empty queue. If the client gives
         up, it disconnects, and anything taken for it is put back. Many libraries do not add the
@@ -204,14 +241,14 @@ class Pipeline:
         library, deadline = self._habits.library, self.deadline(is_write=False)
         if self.is_rejected or (self.has_written and library.times_whole_pipeline):
             return deadline
-        if own_timeout_us and library.blocking_margin_us is not None:
-            return self.waiting_since + own_timeout_us + library.blocking_margin_us
-        if deadline is None or not own_timeout_us:
+        if library.listens_us and not command.is_read:
+            return self.take_deadline(command.words)
+        if deadline is None or not (own_timeout_us := command.timeout_us):
             return None
         fits = own_timeout_us + EMPTY_REPLY_US <= self.timeout_us
         if self._fixed_timeout_us is not None:
             return deadline if self.has_written and fits else deadline + own_timeout_us
-        if self.has_written or library.discards_late_replies:
+        if self.has_written or library.discards_late_replies or library.listens_us:
             return deadline if fits else deadline + own_timeout_us
         if self._habits.policy is OutagePolicy.FAIL_EVEN_IF_BLOCKING:
             return deadline + own_timeout_us

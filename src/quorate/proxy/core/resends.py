@@ -1,19 +1,25 @@
-"""Recognizes the jobs that a library writes again after an `UNKNOWN` error.
+"""Recognizes a resend of writes that may have been executed, so that it is not executed too.
 
-Some libraries resend a job after any error. The first write may still be executed, so the proxy
-answers the resend with `UNKNOWN` too, without sending it to the cluster. A request that contains
-any other write is always sent.
+A resend gets `UNKNOWN`, and is not sent to the cluster. It cannot be told from another client's new
+write with the same bytes, but `UNKNOWN` is true for that bystander too. The first write's reply
+would not be. Libraries resend for two reasons:
 
-The proxy cannot detect resends in general. A resent write has the same bytes as a new write, so
-treating identical bytes as a resend would reject valid writes. A job is different, because it
-contains a unique id.
+* **After their own timeout**, they disconnect and send the same pipeline again. Each such client
+  causes at most one error. If a bystander gets it, the resend runs in place of its identical write.
+* **After any error**, some job libraries store a job again. The bytes differ, but the job's id is
+  the same. A request that contains any other write is always sent.
 """
 
+from collections.abc import Callable
 from functools import partial
+from typing import Final
 
 from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.requests import LinkRequest, Repeat, Words
+from quorate.client.core.pipelines.runs import Handling, handling_of
+from quorate.protocol.client_libraries import ClientLibrary
+from quorate.proxy.core.input import ClientInput
 from quorate.proxy.core.jobs.libraries import JobLibraries
 from quorate.proxy.core.links import ProxyHost, ProxyLinks
 
@@ -22,30 +28,110 @@ RESEND_WAIT_US = 10_000_000
 
 A library resends immediately, but its new connection may have to wait until the outage ends.
 """
+MAX_PIPELINES: Final = 10_000
+"""Further pipelines are not remembered."""
+MAX_COMPARED_COMMANDS: Final = 64
+_ONE_PIECE_BYTES: Final = 2048
+"""Libraries may send a longer pipeline in pieces, so its end may not have arrived yet."""
+_FRAMING_BYTES: Final = len(b"$1\r\n\r\n")
+_END: Final = 0
 
 _TIDYING = frozenset({b"PEXPIRE", b"ZREMRANGEBYRANK", b"ZREMRANGEBYSCORE"})
 _Job = tuple[int, bytes, bytes]
 """The database, the key and the job's id."""
 
 
+class FirstWrites:
+    """A pipeline from its first write on, as far as it had arrived when that write started."""
+
+    def __init__(self, profile: Profile, run: list[Words], source: ClientInput) -> None:
+        self.profile = profile
+        self.commands = run + source.peek(MAX_COMPARED_COMMANDS) if source.waiting else run
+        self._may_continue = not source.is_between_commands
+
+    def hashes(self) -> list[int]:
+        """Returns a hash of each write, and then `_END` if no more can follow.
+
+        Other commands are left out, because a transaction's run no longer has `MULTI` and `EXEC`.
+        """
+        commands = self.commands[:MAX_COMPARED_COMMANDS]
+        hashes = [hash(tuple(each)) for each in commands if handling_of(each) is Handling.WRITE]
+        size = sum(len(word) + _FRAMING_BYTES for each in commands for word in each)
+        is_long = len(commands) == MAX_COMPARED_COMMANDS or size >= _ONE_PIECE_BYTES
+        return hashes if self._may_continue or is_long or not hashes else [*hashes, _END]
+
+
+_Origin = tuple[Profile, ClientLibrary, int]
+"""A pipeline's login and database, its library, and the hash of its first write."""
+
+
 class ExpectedResends:
-    """The jobs whose write has got `UNKNOWN`, and how many resends of each may still come."""
+    """The pipelines of clients that have timed out, and the jobs whose write has got `UNKNOWN`."""
 
     def __init__(self, host: ProxyHost, links: ProxyLinks, jobs: JobLibraries) -> None:
         self._jobs = jobs
         self._host = host
         self._links = links
-        self._counts: dict[_Job, int] = {}
+        self._counts: dict[_Job, int] = {}  # how many resends may still come
+        self._pipelines: dict[_Origin, list[list[int]]] = {}
+        self.pipeline_count = 0
 
-    def note_unknown_outcome(self, profile: Profile, commands: list[Words]) -> None:
-        if not (jobs := self._jobs_in(profile, commands)):
-            return
-        self._counts.update(jobs)
+    def _after_outage(self, profile: Profile, forget: Callable[[], None]) -> None:
         request = LinkRequest([[b"PING"]], Repeat.FREELY, profile)
-        call = DriverCall(request, None, partial(self._forget_later, list(jobs)))
+        call = DriverCall(request, None, lambda _: self._host.call_later(RESEND_WAIT_US, forget))
         self._links.for_data.get(profile).submit(call)
 
-    def take(self, profile: Profile, commands: list[Words]) -> bool:
+    # ------------------------------------------------------------------ after a timeout
+
+    def note_timeout(
+        self, writes: FirstWrites, library: ClientLibrary, only_write: LinkRequest | None
+    ) -> None:
+        """Expects a pipeline once more.
+
+        Args:
+            only_write: the request that was just abandoned, if nothing else has written. If its
+                link can still withdraw it, which takes until the next turn, the resend has to run.
+        """
+        if self.pipeline_count == MAX_PIPELINES or not (hashes := writes.hashes()):
+            return
+        origin = writes.profile, library, hashes[0]
+        self._pipelines.setdefault(origin, []).append(hashes)
+        self.pipeline_count += 1
+        forget = partial(self._forget_pipeline, origin, hashes)
+
+        def check() -> None:
+            if only_write is None or only_write.may_be_executed:
+                self._after_outage(writes.profile, forget)
+            else:
+                forget()
+
+        self._host.call_later(0, check)
+
+    def take_pipeline(self, writes: FirstWrites, library: ClientLibrary) -> bool:
+        """Returns whether a pipeline is expected, as far as both copies are known."""
+        if not (hashes := writes.hashes()):
+            return False
+        origin = writes.profile, library, hashes[0]
+        for expected in self._pipelines.get(origin, []):
+            if expected[: len(hashes)] == hashes[: len(expected)]:
+                self._forget_pipeline(origin, expected)
+                return True
+        return False
+
+    def _forget_pipeline(self, origin: _Origin, hashes: list[int]) -> None:
+        before = self._pipelines.pop(origin, [])
+        if rest := [each for each in before if each is not hashes]:
+            self._pipelines[origin] = rest
+        self.pipeline_count -= len(before) - len(rest)
+
+    # ------------------------------------------------------------------ after an error
+
+    def note_unknown_outcome(self, profile: Profile, commands: list[Words]) -> None:
+        if jobs := self._jobs_in(profile, commands):
+            self._counts.update(jobs)
+            self._after_outage(profile, partial(self._forget_jobs, list(jobs)))
+
+    def take_jobs(self, profile: Profile, commands: list[Words]) -> bool:
         """Returns whether these writes store nothing but expected resends."""
         if not self._counts:
             return False
@@ -69,10 +155,7 @@ class ExpectedResends:
                 return {}
         return jobs
 
-    def _forget_later(self, jobs: list[_Job], _result: object) -> None:
-        self._host.call_later(RESEND_WAIT_US, partial(self._forget, jobs))
-
-    def _forget(self, jobs: list[_Job]) -> None:
+    def _forget_jobs(self, jobs: list[_Job]) -> None:
         for job in jobs:
             self._counts.pop(job, None)
 

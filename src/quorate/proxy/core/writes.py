@@ -11,11 +11,15 @@ from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import IN_SESSION, MANY_SCRIPTS, Repeat, Words
 from quorate.proxy.core.caches import track_reads
-from quorate.proxy.core.client import ProxyClient
+from quorate.proxy.core.client import QUIET_US, ProxyClient
 from quorate.proxy.core.execution import Exchange, Pause
+from quorate.proxy.core.pipeline import RESENT
+from quorate.proxy.core.resends import FirstWrites
 
 SUBSCRIPTION_WAIT_US = 500_000
 """How long a subscription may hold up later messages."""
+RESEND_ARRIVAL_US = 500_000
+"""How long the errors for a resend wait for the rest of its pipeline."""
 _CHECK_US = 1_000
 _LONG_RUN_BYTES: Final = MANY_SCRIPTS * 4 * 1024 * 1024
 """Long runs need a buffer of this size, because each script may suddenly return a large job."""
@@ -31,10 +35,15 @@ def send_write(
     Args:
         generation: the only generation of the cluster in which it may be executed.
     """
-    resends, repeat = client.shared.resends, IN_SESSION
+    resends, pipeline, repeat = client.shared.resends, client.pipeline, IN_SESSION
     commands = commands or run  # an empty transaction
-    if resends.take(client.profile, commands):
-        raise OutcomeUnknownError("the same job may have been stored already")
+    if not pipeline.has_written:
+        pipeline.note_first_writes(writes := FirstWrites(client.profile, commands, client.input))
+        if resends.pipeline_count and _takes_resend(client, writes):
+            yield from _reject_resend(client)
+            resends.note_unknown_outcome(client.profile, commands)
+    if pipeline.rejection is RESENT or resends.take_jobs(client.profile, commands):
+        raise OutcomeUnknownError("the same write may have been executed already")
     if client.shared.subscribing and any(each[0].upper() in _PUBLISHING for each in commands):
         yield from _wait_for_subscriptions(client)
     if client.pin is not None and not (yield from track_reads(client, commands)):
@@ -45,8 +54,8 @@ def send_write(
     request = client.request(run, repeat)
     if client.shared.undelivered.first_take(run) < len(run):
         request.has_pops, request.needs_reply = True, client.shared.undelivered.is_take
-    request.is_put_back = client.habits.begin_write(commands) and not client.pipeline.is_rejected
-    request.follows_write = client.pipeline.has_written
+    request.is_put_back = client.habits.begin_write(commands) and not pipeline.is_rejected
+    request.follows_write = pipeline.has_written
     request.max_scripts = client.runs.max_scripts
     if generation is not None:
         request.generation = generation
@@ -56,12 +65,27 @@ def send_write(
         if request.may_be_executed:
             resends.note_unknown_outcome(client.profile, commands)
         raise
-    client.pipeline.note_write()  # before the rest of a transaction needs a node
+    pipeline.note_write()  # before the rest of a transaction needs a node
     has_room = client.shared.settings.max_buffer_bytes >= _LONG_RUN_BYTES
-    client.runs.note_write(request, allows_long_runs=has_room and client.pipeline.may_wait_long)
+    client.runs.note_write(request, allows_long_runs=has_room and pipeline.may_wait_long)
     if request.has_pops:
         client.habits.note_take(run[0], replies[0].value)
     return replies
+
+
+def _takes_resend(client: ProxyClient, writes: FirstWrites) -> bool:
+    """A client that reads no reply would lose its write without an error, so it never matches."""
+    if not client.is_open or client.context.is_muted or client.is_exempt_from_resends(writes):
+        return False
+    return client.shared.resends.take_pipeline(writes, client.habits.library)
+
+
+def _reject_resend(client: ProxyClient) -> Exchange[None]:
+    """Waits until the input pauses, or a piece that arrives later would start a new pipeline."""
+    client.pipeline.note_resend()
+    latest = client.now() + RESEND_ARRIVAL_US
+    while client.now() < (until := min(client.input.received_at + QUIET_US, latest)):
+        yield Pause(until)
 
 
 def wait_for_takes(client: ProxyClient, commands: list[Words]) -> Exchange[None]:
