@@ -36,7 +36,8 @@ ENV LANG=C.UTF-8 \
     QUORATE_LISTEN_CLIENT=0.0.0.0:7001 \
     QUORATE_LISTEN_PEER=0.0.0.0:8001 \
     QUORATE_LISTEN_HTTP=0.0.0.0:9001
-# As a volume, /tmp is writable under --read-only, and a backup in it takes no memory.
+# As a volume, /tmp is writable under --read-only, and a backup in it takes no memory. It also keeps
+# a proxy's journal when the container restarts.
 VOLUME /var/lib/quorate /tmp
 WORKDIR /tmp
 EXPOSE 7001 8001 9001

@@ -29,6 +29,8 @@ services:
     environment:
       QUORATE_SERVERS: quorate-1:7001,quorate-2:7001,quorate-3:7001
       QUORATE_TLS_DIR: /etc/quorate
+    # If the proxy is killed, its successor recovers the jobs in flight from a journal in /tmp.
+    # A tmpfs would be empty after the restart.
     volumes: ["tls-clients:/etc/quorate:ro", /tmp]
     stop_grace_period: 60s  # the proxy drains for up to 28 s, plus 20 s in an outage
     ulimits:

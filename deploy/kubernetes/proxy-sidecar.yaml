@@ -1,5 +1,5 @@
 # Your application with `quorate proxy` in each pod. This file is not part of the kustomization:
-# copy the init container and the volume into your own manifest.
+# copy the init container and the volumes into your own manifest.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -63,9 +63,14 @@ spec:
               drop: [ALL]
             seccompProfile:
               type: RuntimeDefault
-          volumeMounts:  # without `subPath`, so that the proxy sees and loads renewed files
+          volumeMounts:
+            # Without `subPath`, so that the proxy sees and loads renewed files.
             - {name: quorate-ca, mountPath: /etc/quorate, readOnly: true}
+            - {name: quorate-journal, mountPath: /tmp}
       volumes:
         - name: quorate-ca
           configMap:
             name: quorate-ca
+        # If the proxy is killed, its successor recovers the jobs in flight from this volume.
+        - name: quorate-journal
+          emptyDir: {medium: Memory}

@@ -96,7 +96,8 @@ class Machine:
         return [
             *("unshare", "--mount", "sh", "-ec", script, "sh"),
             *("unshare", f"--map-user={user}", f"--map-group={group}"),
-            *("env", f"HOME={root}{home}", f"TMPDIR={root}/tmp"),
+            # A proxy's journal ignores TMPDIR. Its default is also /tmp.
+            *("env", f"HOME={root}{home}", f"TMPDIR={root}/tmp", f"RUNTIME_DIRECTORY={root}/tmp"),
         ]
 
 
@@ -309,6 +310,10 @@ def systemd_proxy(node):
     install(host, "/etc/quorate-proxy", [node.host.directory / "systemd/tls/ca.crt"])
     program, *arguments = shlex.split(settings["ExecStart"])
     environment = dict(word.split("=", 1) for word in shlex.split(settings["Environment"]))
+    # For a dynamic user, systemd links to a directory that is to be preserved.
+    link = install(host, "/run", ()) / settings["RuntimeDirectory"]
+    link.symlink_to(install(host, f"/run/private/{link.name}", ()))
+    environment["RUNTIME_DIRECTORY"] = str(link)
     probes = [http_probe("127.0.0.1", 9379, "/readyz")]
     return Machine(host, [Path(program).name, *arguments], environment, probes)
 
@@ -329,11 +334,11 @@ def sidecar():
 
 def kubernetes_proxy(node):
     host, container = beside(node), sidecar()
-    (mount,) = container["volumeMounts"]
-    install(host, mount["mountPath"], [node.host.directory / "kubernetes/tls/ca.crt"])
-    install(host, image_instruction("WORKDIR"), ())
+    authority, journal = (mount["mountPath"] for mount in container["volumeMounts"])
+    install(host, authority, [node.host.directory / "kubernetes/tls/ca.crt"])
+    install(host, journal, ()).chmod(0o3777)  # an emptyDir in memory, in a pod with an fsGroup
     environment = image_environment() | {each["name"]: each["value"] for each in container["env"]}
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}
     asked = [probe["httpGet"] for name, probe in container.items() if name.endswith("Probe")]
     probes = [http_probe(host.address, ports[each["port"]], each["path"]) for each in asked]
-    return Machine(host, image_command(container["args"]), environment, probes, volumes=[])
+    return Machine(host, image_command(container["args"]), environment, probes, volumes=[journal])

@@ -128,6 +128,13 @@ def test_sidecar_outlives_its_program_and_an_outage():
     assert {probe["httpGet"]["path"] for probe in probes} == {"/livez"}
 
 
+def test_journal_outlives_its_proxy():
+    assert unit_settings("quorate-proxy.service")["RuntimeDirectoryPreserve"] == "yes"
+    pod = manifest("proxy-sidecar.yaml")["spec"]["template"]["spec"]
+    kept = [volume["name"] for volume in pod["volumes"] if "emptyDir" in volume]
+    assert any({"name": name, "mountPath": "/tmp"} in sidecar()["volumeMounts"] for name in kept)
+
+
 def test_unit_suits_an_archive_on_a_share():
     settings = unit_settings("quorate@.service")
     assert "remote-fs.target" in settings["After"].split()

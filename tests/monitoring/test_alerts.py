@@ -38,6 +38,7 @@ def of(series, *cases):
 
 PROXY_UP = 'up{job="proxy-quorate-shop"}'
 LOST = "quorate_proxy_lost_elements_total"
+UNRECOVERED = "quorate_proxy_unrecovered_takes_total"
 RESTART = {"quorate_proxy_commands_total": at_the_end(900, 5, 3)}
 CASES = {
     "QuorateNodeDown": [
@@ -81,6 +82,7 @@ CASES = {
         {LOST: at_the_end(7, 0, 10)},
         {LOST: at_the_end(7, 0, 11)},
     ],
+    "QuorateProxyUnrecoveredTake": of(UNRECOVERED, at_the_end("_", 1, 3), steady(0), steady(7)),
     "QuorateProxyRequestsRejected": of(
         "quorate_proxy_overload_rejections_total", growing(9), steady(7), at_the_end(0, 9, 15)
     ),

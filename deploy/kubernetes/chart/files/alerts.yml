@@ -101,6 +101,26 @@ groups:
             Search the proxy's log for "may have lost an element", which gives the cause. Find out
             which job is missing, and enqueue it again.
 
+      # This has the same three parts, because a proxy counts most of these just after its start.
+      - alert: QuorateProxyUnrecoveredTake
+        expr: >-
+          increase(quorate_proxy_unrecovered_takes_total[10m]) > 0
+          or (
+            max_over_time(quorate_proxy_unrecovered_takes_total[10m]) > 0
+            unless max_over_time(quorate_proxy_unrecovered_takes_total[10m])
+              == last_over_time(quorate_proxy_unrecovered_takes_total[1d] offset 10m)
+          )
+          or (
+            quorate_proxy_unrecovered_takes_total > 0
+            and resets(quorate_proxy_commands_total[10m]) > 0
+          )
+        labels: {severity: critical}
+        annotations:
+          summary: "The proxy {{ $labels.instance }} could not recover a job that a killed proxy may have taken."
+          action: >-
+            Search the proxy's log for "an earlier proxy may have lost", which gives the cause. Find
+            out whether a job is missing, and enqueue it again.
+
       - alert: QuorateProxyRequestsRejected
         expr: increase(quorate_proxy_overload_rejections_total[10m]) > 0
         for: 2m
