@@ -99,6 +99,9 @@ class ProxiedSocket:
         self._output += data
         self._scheduler.after(0, self._on_event)
 
+    def send_now(self, data: bytes) -> None:
+        self.send(data)
+
     def unsent_bytes(self) -> int:
         return len(self._output)
 
