@@ -131,7 +131,7 @@ class SettledReplies(NodePart):
     def serve(self, turn: Turn) -> None:
         if self._in_flight.has_settled:
             ready, now = turn.ready, turn.now
-            settled = self._in_flight.take_settled()
+            settled = self._in_flight.take_settled(now)
             self._admission.note_settled(settled)
             for slot in settled:
                 self._responder.send_reply(slot, ready, now)

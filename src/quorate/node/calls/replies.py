@@ -15,7 +15,9 @@ from quorate.codec.batch import (
     SubmissionOutcomes,
 )
 from quorate.kv.errors import MalformedError
-from quorate.kv.formats.entries import DROPPED_REPLY, OK_REPLY, decode_reply
+from quorate.kv.formats.entries import DROPPED_REPLY, OK_REPLY, LoggedCommand, decode_reply
+from quorate.kv.writes import decode_write
+from quorate.protocol.late_replies import LATE, is_late
 from quorate.protocol.overload import OVERLOADED, SLOW_WRITE
 from quorate.protocol.replies import UNDONE
 from quorate.protocol.status import ADOPTION_ADVICE, Quarantine
@@ -226,6 +228,23 @@ def split_replies(data: bytes) -> Iterator[bytes]:
     while end < len(data):
         begin, end = end, end_of_replies(data, end, 1)
         yield data[begin:end]
+
+
+def replace_late(data: bytes, writes: list[bytes], waited_us: int) -> bytes:
+    """Applies `late_replies` to the encoded replies of these encoded writes."""
+    if not any(map(_may_be_set, writes)):
+        return data
+    replies = list(split_replies(data))
+    for at, encoded in enumerate(writes):
+        if _may_be_set(encoded) and not replies[at].startswith(b"-"):
+            write, is_nil = decode_write(encoded), replies[at].startswith((b"$-1", b"_"))
+            if type(write) is LoggedCommand and is_late(write.arguments, waited_us, is_nil=is_nil):
+                replies[at] = encode_error(LATE.code, LATE.text)
+    return b"".join(replies)
+
+
+def _may_be_set(write: bytes) -> bool:
+    return b"\xc4\x03SET" in write[:32]  # the encoded name; this saves decoding under overload
 
 
 def errors_in(data: bytes) -> Iterator[bytes]:

@@ -148,7 +148,7 @@ class ReplySlot:
         self.connection.count_pending(-self.size)
 
     def replace_reply(self, reply: bytes) -> None:
-        """Completes a transaction's reply, or discards a reply that is muted or was sent."""
+        """Completes or corrects the reply, or discards one that is muted or was sent."""
         assert self.stage == Stage.ANSWERED
         self.reply = reply
 

@@ -4,6 +4,7 @@ from collections import OrderedDict
 from typing import Final
 
 from quorate.kv.reads import Query
+from quorate.node.calls.replies import replace_late
 from quorate.node.calls.requests import Read, ReadBeforeWrite, Request, SessionOperation, Write
 from quorate.node.connection_table import ConnectionTable
 from quorate.node.connections.connection import Connection, ReplySlot
@@ -15,6 +16,7 @@ from quorate.node.in_flight.relayed import PendingRelay, Relays
 from quorate.node.in_flight.session_requests import PendingOperation, SessionOperations
 from quorate.node.monitoring.meter import Meter
 from quorate.node.turn import NodePart, NodeParts, Turn
+from quorate.protocol.late_replies import PROMPT_US
 from quorate.protocol.levels import Since
 from quorate.raft.deadlines import earliest
 
@@ -214,15 +216,21 @@ class InFlight(NodePart):
             or self._relays.settled
         )
 
-    def take_settled(self) -> list[ReplySlot]:
+    def take_settled(self, now: int) -> list[ReplySlot]:
         """Returns the slots that got their reply since the last call."""
         settled, self._failed_reads = self._failed_reads, []
         settled += self.own_session.take_settled()
         settled += self.operations.take_settled()
         settled += self._relays.take_settled()
         for slot in settled:
-            self.unanswered.pop(slot, None)
+            pending = self.unanswered.pop(slot, None)
+            if type(pending) is PendingWrite and now - pending.sent_at > PROMPT_US:
+                self._replace_late(slot, pending, now)
         return settled
+
+    def _replace_late(self, slot: ReplySlot, write: PendingWrite, now: int) -> None:
+        if slot.reply is not None and self.parts.service.has_keys:
+            slot.replace_reply(replace_late(slot.reply, write.commands, now - write.sent_at))
 
     def write_settled(self, connection: Connection) -> None:
         """Ensures that reads which ran with a write are answered soon after it."""
@@ -235,6 +243,8 @@ class InFlight(NodePart):
             case PendingWrite():
                 self.reads.write_abandoned(pending)
                 self.own_session.abandon(pending, reason)
+                if pending.replies:  # to the first of its joined commands
+                    self._replace_late(slot, pending, slot.deadline)
             case PendingOperation():
                 self.operations.abandon(pending, reason)
             case PendingRelay(ticket=ticket):
@@ -252,6 +262,7 @@ class InFlight(NodePart):
         own = self._no_client().new_slot(Write(b""), size=slot.size, now=now)
         self.unanswered[own] = write
         self.own_session.detach(write, own)
+        self._replace_late(slot, write, now)
 
     def abandon_lost_reads(self) -> None:
         """Answers the reads that ran with writes of a session that has ended."""

@@ -47,7 +47,7 @@ _SESSION_EXPIRED: Final = Refusal.SESSION_EXPIRED
 class PendingWrite:
     """Writes of one plain connection that arrived together. They are submitted together."""
 
-    __slots__ = ("author", "commands", "replies", "seq", "slot", "submissions")
+    __slots__ = ("author", "commands", "replies", "sent_at", "seq", "slot", "submissions")
 
     def __init__(self, slot: ReplySlot, commands: list[bytes]) -> None:
         self.slot = slot
@@ -56,6 +56,8 @@ class PendingWrite:
         """The first command's sequence number in the session; 0 until one is assigned."""
         self.submissions = 0
         """How many submissions may have put the commands into a log."""
+        self.sent_at = 0
+        """When the first of those submissions was made."""
         self.replies: tuple[bytes, ...] = ()
         """The replies known so far, to the first commands."""
         self.author: Query | None = None
@@ -218,11 +220,11 @@ class OwnSession(TicketHolder):
         for writes in _split_into_submissions(self._take_unsubmitted(now)):
             first, answered = writes[0].first_unanswered, len(writes[0].replies)
             commands = [command for write in writes for command in write.commands]
+            self._used_at = now
             yield (
                 SubmittedWrites(self._session, self._epoch, first, writes),
                 self._submission(first, tuple(commands[answered:])),
             )
-            self._used_at = now
         if now - self._used_at >= self._keepalive_us:
             self._used_at = now
             attempt = SubmittedWrites(self._session, self._epoch, self._next_seq, ())
@@ -235,6 +237,7 @@ class OwnSession(TicketHolder):
             write.submissions += 1
             if write.slot.stage == Stage.NUMBERED:
                 write.slot.move_to(Stage.SENT)
+                write.sent_at = self._used_at
 
     def deadline(self) -> int | None:
         """Returns when `take_submissions` has something, if there is a leader then."""

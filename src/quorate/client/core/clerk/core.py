@@ -48,6 +48,7 @@ from quorate.client.core.errors import (
 from quorate.client.core.outages import OutageWatch
 from quorate.client.core.pops import POPS, undo_of
 from quorate.client.core.settings import ClerkSettings
+from quorate.protocol.late_replies import LATE, PROMPT_US, is_late
 from quorate.protocol.overload import OVERLOADED
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReceivedReply
@@ -380,6 +381,9 @@ class ClerkCore:
                     result = request.operation.result_of(reply)
                 except ClerkError as error:
                     result = error
+                waited_us, call = self._now - request.sent_at, request.operation.arguments
+                if waited_us > PROMPT_US and is_late(call, waited_us, is_nil=reply is None):
+                    result = error_of(LATE)
                 if not request.has_ended:
                     self._finish(request, result, reply)
                 self._writes.answered(request, self._now)

@@ -98,6 +98,7 @@ class WriteCall(msgspec.Struct, eq=False):
         deadline: when the call times out; None for never.
         session: the session that numbered the write; None until the write is first sent.
         seq: the sequence number in that session.
+        sent_at: when the first attempt that may have been executed was sent.
         is_in_flight: whether the latest attempt is still waiting for a reply.
         in_doubt: whether an earlier attempt with this number may have been executed, or may still
             be. That happens if the connection was lost, or the node did not know the outcome.
@@ -110,6 +111,7 @@ class WriteCall(msgspec.Struct, eq=False):
     deadline: int | None = None
     session: ClerkSession | None = None
     seq: int = 0
+    sent_at: int = 0
     is_in_flight: bool = False
     in_doubt: bool = False
     has_ended: bool = False

@@ -153,6 +153,8 @@ class Writes:
             write.seq = session.take_number()
         else:
             return None
+        if not write.in_doubt:
+            write.sent_at = now
         write.is_in_flight = True
         self._in_flight += 1
         self._load.note_sent(1, now, in_flight=self._in_flight)

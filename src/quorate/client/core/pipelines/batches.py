@@ -38,7 +38,7 @@ from quorate.client.core.errors import (
 )
 from quorate.client.core.pipelines.errors import ClusterMovedError, NoRouteError
 from quorate.client.core.pipelines.queues import LinkQueue, LinkQueues
-from quorate.client.core.pipelines.replies import value_of
+from quorate.client.core.pipelines.replies import RawReply, value_of
 from quorate.client.core.pipelines.requests import (
     IN_SESSION,
     UNKNOWN,
@@ -48,6 +48,7 @@ from quorate.client.core.pipelines.requests import (
 from quorate.client.core.pipelines.stages import LinkStage
 from quorate.client.core.pops import undo_of
 from quorate.protocol.integers import MAX_TOKEN
+from quorate.protocol.late_replies import LATE, PROMPT_US, is_late
 from quorate.protocol.replies import ErrorReply
 
 
@@ -73,6 +74,8 @@ class MergedBatch:
         self.session, self.lender = session, lender
         self.seq = 0
         """The sequence number of the first unanswered command."""
+        self.sent_at = 0
+        """When the first attempt that may have been executed was sent."""
         self.was_split = False
         """Whether a node has answered only some commands, because of their work or replies."""
 
@@ -97,6 +100,14 @@ class MergedBatch:
 
 def _is_out_of_memory(error: object) -> bool:
     return "maxmemory" in str(error)  # redis-py removes the code `OOM`
+
+
+def _replace_late(request: LinkRequest, waited_us: int) -> None:
+    for at, reply in enumerate(request.replies):
+        value = value_of(reply)
+        if not is_error(value) and is_late(request.commands[at], waited_us, is_nil=value is None):
+            is_raw = type(reply) is RawReply
+            request.replies[at] = RawReply(LATE, f"-{LATE}\r\n".encode()) if is_raw else LATE
 
 
 class LinkBatches:
@@ -142,7 +153,11 @@ class LinkBatches:
                 self._send_batch(batch, now)
 
     def _send_batch(self, batch: MergedBatch, now: int) -> None:
-        batch.move_to(LinkStage.RESENT if batch.is_in_doubt else LinkStage.SENT)
+        if batch.is_in_doubt:
+            batch.move_to(LinkStage.RESENT)
+        else:
+            batch.move_to(LinkStage.SENT)
+            batch.sent_at = now
         words = [b"QUORATE.BATCH", batch.session.id, batch.session.token, b"%d" % batch.seq]
         # Without an option, a leader appends a batch even if it has no majority.
         if not (batch.requests[0].is_put_back and self._connections.is_recovering):
@@ -197,6 +212,8 @@ class LinkBatches:
             request.replies += replies[begin:end]
             request.generation, request.progress_at = self.generation, now
             if end <= len(replies):
+                if now - batch.sent_at > PROMPT_US and request.ticket is not None:
+                    _replace_late(request, now - batch.sent_at)
                 self._complete(request, now)
             else:
                 request.was_delayed = batch.was_split = True
