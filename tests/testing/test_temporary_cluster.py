@@ -72,7 +72,7 @@ def test_fresh_cluster_has_nothing_of_the_last_test(single):
 
     with single.fresh(), redis.Redis.from_url(node.url, db=5) as store:
         new = state()
-        store.set("key", "value")
+        store.mset({"key": "value", "quorate:lock:survives:a-flush": 1})
         script = store.script_load("return 1")
         store.function_load("#!lua name=lib\nredis.register_function('f', function() end)")
         store.config_set("maxmemory", "1mb", "slowlog-max-len", 3, "notify-keyspace-events", "KEA")

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Generator, Iterator
 from typing import Any, NamedTuple
 
+from quorate.kv.data.feed_definition import is_lasting
 from quorate.kv.data.keyspace import DATABASES
 from quorate.migration.deadlines import MAX_CLOCK_DIFFERENCE_MS
 from quorate.migration.ledger import KeySet
@@ -192,12 +193,12 @@ def _calls_of(source: Source) -> int:
 
 
 def scan(side: _Side, database: int) -> Iterator[list[bytes]]:
-    """Yields all key names in pages, excluding the streams of change feeds."""
+    """Yields all key names in pages, excluding those that survive a flush of the cluster."""
     feeds = side.feed_streams() if isinstance(side, Target) and database == 0 else set()
     cursor = b"0"
     while True:
         ((cursor, names),) = _read(side, database, [[b"SCAN", cursor, b"COUNT", b"%d" % PAGE_KEYS]])
-        if names := [name for name in names if name not in feeds]:
+        if names := [name for name in names if name not in feeds and not is_lasting(name)]:
             yield names
         if cursor == b"0":
             return

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quorate.client.core.pipelines.runs import MAX_RUN_COMMANDS
+from quorate.kv.data.feed_definition import is_lasting
 from quorate.kv.data.keyspace import DATABASES
 from quorate.migration.reports import (
     Console,
@@ -183,7 +184,8 @@ class Loader:
         if self._is_skipped:
             return
         if (problem := why_unsupported(record, has_streams=self._target.has_streams)) is None:
-            self._queue(commands_for(record, may_exist=self._may_exist))
+            may_exist = self._may_exist or is_lasting(record.key)  # even in an "empty" cluster
+            self._queue(commands_for(record, may_exist=may_exist))
             return
         if not record.is_first:
             self.flush()

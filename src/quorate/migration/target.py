@@ -25,6 +25,7 @@ from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.settings import ClerkSettings
 from quorate.client.drivers.blocking import BlockingDriver
 from quorate.client.drivers.dialer import Dialer
+from quorate.kv.data.feed_definition import INTERNAL_PREFIX, is_lasting
 from quorate.kv.data.keyspace import DATABASES
 from quorate.migration.connection import ReplyError
 from quorate.migration.reports import ImportFailedError
@@ -97,9 +98,19 @@ class Target:
         return {feed[0] for feed in feeds}
 
     def count_keys(self) -> int:
-        """Returns the number of keys, excluding the streams of change feeds."""
-        keys: int = sum(self.ask(database, b"DBSIZE") for database in range(DATABASES))
-        return keys - len(self.feed_streams())
+        """Returns the number of keys, excluding those that survive a flush."""
+        sizes: list[int] = [self.ask(database, b"DBSIZE") for database in range(DATABASES)]
+        lasting = sum(self._count_lasting(database) for database, size in enumerate(sizes) if size)
+        return sum(sizes) - lasting - len(self.feed_streams())
+
+    def _count_lasting(self, database: int) -> int:
+        cursor, count = b"0", 0
+        while True:
+            options = (b"MATCH", INTERNAL_PREFIX + b"*", b"COUNT", b"10000")
+            cursor, names = self.ask(database, b"SCAN", cursor, *options)
+            count += sum(map(is_lasting, names))
+            if cursor == b"0":
+                return count
 
     def time_ms(self) -> int:
         """Returns the Unix time according to the nodes' clocks."""

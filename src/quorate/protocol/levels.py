@@ -149,3 +149,5 @@ class Since:
 
     GUARDED_VALUES: Final = 11
     """Feeds, and writes that reply with stored values, need the right to read those values."""
+    LASTING_LOCKS: Final = 11
+    """Flushes and swaps leave locks and the positions of feed consumers in their database."""

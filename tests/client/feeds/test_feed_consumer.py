@@ -66,8 +66,8 @@ def test_new_consumer_begins_at_its_start():
 def test_consumer_without_a_position_does_not_skip_changes(is_restored):
     driver = MachineDriver(max_length=4)
     results(driver, new_consumer())
-    driver.server.write("FLUSHALL")
-    driver.put(*"1234")
+    driver.server.write("DEL", new_consumer().key)
+    driver.put(*"12345")
     if is_restored:
         driver.server.machine.begin_history(date_ms=0, least_token=0)
     with pytest.raises(PositionTooOldError, match="has no position"):
@@ -77,10 +77,21 @@ def test_consumer_without_a_position_does_not_skip_changes(is_restored):
     assert results(driver, new_consumer(start)) == b"5"
 
 
+@pytest.mark.parametrize("command", [("FLUSHALL",), ("FLUSHDB",), ("SWAPDB", 0, 1)])
+def test_newer_start_skips_nothing_after_a_flush(command):
+    driver = MachineDriver()
+    results(driver, new_consumer())
+    driver.put("1")
+    driver.server.write(*command)
+    driver.put("2")
+    assert results(driver, new_consumer(driver.last())) == b"F2"
+
+
 def test_consumer_finds_its_flush_in_a_full_feed_that_keeps_moving():
     driver = MachineDriver(max_length=20)
     driver.put(*"x" * 20)
     driver.server.write("FLUSHALL")
+    driver.server.write("DEL", new_consumer().key)  # as a flush does before level 11
     driver.meanwhile = lambda: driver.put("y")
     consumer = Consumer(PREFIX, "billing", None)
     assert driver.run(consumer.next_change(0)).event == "flushall"

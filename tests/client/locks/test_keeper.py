@@ -99,7 +99,7 @@ def shared_server():
 
 @pytest.fixture
 def server(shared_server):
-    shared_server.write("FLUSHALL")
+    shared_server.write("DEL", "none", *shared_server.read("KEYS", "*"))
     return shared_server
 
 
@@ -256,9 +256,9 @@ def test_refused_subscription_ends_the_wait(bob):
     assert bob.take_call().action is LockAction.RELEASE
 
 
-def test_flush_ends_the_holder_and_the_waiter_joins_again(server, ann, bob, holder):
+def test_removal_ends_the_holder_and_the_waiter_joins_again(server, ann, bob, holder):
     waiter = bob.acquire()
-    server.write("FLUSHALL")
+    server.write("DEL", *server.read("KEYS", "*"))
     server.now_ms += 3000
     ann.settle()
     bob.settle()
@@ -267,7 +267,7 @@ def test_flush_ends_the_holder_and_the_waiter_joins_again(server, ann, bob, hold
 
 
 def test_release_reports_a_lock_that_was_gone(server, ann, holder):
-    server.write("FLUSHALL")
+    server.write("DEL", *server.read("KEYS", "*"))
     ann.release(holder)
     assert isinstance(failure_of(ann), LockLostError)
 

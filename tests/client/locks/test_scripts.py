@@ -80,7 +80,7 @@ def shared_locks():
 @given(limit=st.integers(1, 2), steps=st.lists(STEPS, max_size=16))
 def test_script_agrees_with_a_simple_semaphore(shared_locks, limit, steps):
     locks, twin, tokens = shared_locks, SimpleSemaphore(limit), {}
-    locks.write("FLUSHALL")
+    locks.write("DEL", "none", *locks.read("KEYS", "*"))
     for action, contender, pause_ms, ttl_ms in steps:
         locks.now_ms += pause_ms
         reply = locks.call(action, contender, ttl_ms, limit)

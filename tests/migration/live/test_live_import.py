@@ -280,6 +280,7 @@ def test_replace_keeps_other_keys_apart_from_the_changes(source, target):
 
 def test_feed_of_the_cluster_is_no_key_to_compare_and_gets_the_changes(source, target):
     target.must("QUORATE.FEED", "ADD", "quorate:feed:c", "c:", 10)
+    target.must("HSET", "quorate:lock:a:holders", "limit", 1)  # nor is a lock
     source.must("SET", "c:a", 1)
     try:
         with Import(source.url, target.servers, "--compare") as running:
@@ -288,6 +289,7 @@ def test_feed_of_the_cluster_is_no_key_to_compare_and_gets_the_changes(source, t
         assert target.must("XLEN", "quorate:feed:c") == 1
     finally:
         target.must("QUORATE.FEED", "DEL", "quorate:feed:c")
+        target.must("DEL", "quorate:lock:a:holders")
 
 
 def test_replica_is_a_source(source, target):

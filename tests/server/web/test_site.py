@@ -16,6 +16,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 def client(single):
     with single.redis(1) as client:
         client.flushall()
+        client.delete("none", *client.keys())  # the locks
         yield client
 
 

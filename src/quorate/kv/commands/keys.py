@@ -397,19 +397,22 @@ def randomkey(context: Context) -> Reply:
     return context.database.random_key(context.random().below)
 
 
-def _steps_for_feeds(context: Context) -> int:
-    """Returns the cost, for a flush or swap, of moving the feeds' streams and appending to them."""
-    return (_RENAME_STEPS + 2 * APPEND_STEPS) * len(context.keyspace.feeds.table.by_stream)
+def _steps_to_keep(context: Context, databases: list[Database]) -> int:
+    """Returns the cost, for a flush or swap, of moving the kept keys and appending to feeds."""
+    keyspace = context.keyspace
+    lasting = sum([len(each.lasting) for each in databases]) if keyspace.keeps_lasting else 0
+    feeds = len(keyspace.feeds.table.by_stream)
+    return 2 * _RENAME_STEPS * lasting + (_RENAME_STEPS + 2 * APPEND_STEPS) * feeds
 
 
 @KEYS.command(
     "FLUSHALL [ASYNC | SYNC]",
     "write @dangerous",
-    "Deletes all keys in all databases, except the streams of change feeds. Returns OK.",
+    "Deletes all keys in all databases, except those of feeds and of Quorate's locks. Returns OK.",
     level=2,
 )
 def flushall(context: Context) -> Reply:
-    context.spend(3 * _CLEAR_STEPS + _steps_for_feeds(context))
+    context.spend(3 * _CLEAR_STEPS + _steps_to_keep(context, context.keyspace.databases))
     context.keyspace.clear(changes_all=context.level < Since.WATCHES_SURVIVE_FLUSH)
     return OK
 
@@ -417,11 +420,11 @@ def flushall(context: Context) -> Reply:
 @KEYS.command(
     "FLUSHDB [ASYNC | SYNC]",
     "write @dangerous",
-    "Deletes all keys in the database, except the streams of change feeds. Returns OK.",
+    "Deletes all keys in the database, except those of feeds and of Quorate's locks. Returns OK.",
     level=2,
 )
 def flushdb(context: Context) -> Reply:
-    context.spend(_CLEAR_STEPS + _steps_for_feeds(context))
+    context.spend(_CLEAR_STEPS + _steps_to_keep(context, [context.database]))
     context.keyspace.clear(
         context.database, changes_all=context.level < Since.WATCHES_SURVIVE_FLUSH
     )
@@ -443,8 +446,8 @@ def swapdb(context: Context, first: bytes, second: bytes) -> Reply:
             raise RefusedError(f"invalid {which} DB index") from None
     if not all(0 <= number < DATABASES for number in numbers):
         raise RefusedError("DB index is out of range")
-    context.spend(_RENAME_STEPS + _steps_for_feeds(context))
     one, other = [context.keyspace.databases[number] for number in numbers]
+    context.spend(_RENAME_STEPS + _steps_to_keep(context, [one, other]))
     changes_nothing = one is other or not (one.size or other.size)
     if context.level < Since.WATCHES_SURVIVE_FLUSH or not changes_nothing:
         context.keyspace.swap(*numbers)

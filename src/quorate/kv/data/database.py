@@ -21,6 +21,7 @@ from quorate.kv.data.database_walk import DatabaseWalk
 from quorate.kv.data.deadlines import Clock, Deadlines, key_of
 from quorate.kv.data.events.notifier import EventClass, Notifier
 from quorate.kv.data.events.stream import EventStream
+from quorate.kv.data.feed_definition import INTERNAL_PREFIX, is_lasting
 from quorate.kv.data.hashed_dict import BUCKET_KEYS, END, HashedDict
 from quorate.kv.data.journal import RECORDS_PER_PAUSE, Journal, KeyRecords
 from quorate.kv.data.packing import (
@@ -104,6 +105,8 @@ class Database:
         self._noted_hash = self._noted_index = 0
         self.size = 0
         """The computed memory of all keys in bytes (`packing`), including expired ones."""
+        self.lasting: dict[bytes, None] = {}
+        """The keys that are `is_lasting`, including expired ones, as an ordered set; read-only."""
         self._clock = clock
         self._ledger = ledger
         self._walk: ReferenceType[DatabaseWalk] | None = None
@@ -175,6 +178,17 @@ class Database:
         self._grow(KEY_BYTES + len(key) + len(value))
         if old is not None:
             self._forget(key, old)
+        else:
+            self._note_new(key)
+
+    def _note_new(self, key: bytes) -> None:
+        if key.startswith(INTERNAL_PREFIX) and is_lasting(key):
+            self.lasting[key] = None
+
+    def _pop(self, key: bytes) -> Stored | None:
+        if self.lasting:
+            self.lasting.pop(key, None)
+        return self._values.pop(key)
 
     def _packs(self, value: Collection) -> bool:
         level = self._ledger.level
@@ -241,6 +255,8 @@ class Database:
         self._move_deadline(key, old, deadline_ms)
         if old is not None:
             self._uncount(key, old, value)
+        else:
+            self._note_new(key)
         kept = value
         if isinstance(value, Collection):
             is_new = not value.counted_bytes
@@ -275,7 +291,7 @@ class Database:
         if self._journal.is_open:
             self._records().add_removal(key)
         self._note_index(key)
-        self._values.pop(key)
+        self._pop(key)
         self._events.key_changed(key)
         existed = self._exists(old)
         if not existed:
@@ -398,7 +414,7 @@ class Database:
         assert value is not None
         self.prepare_change(key, value)
         self._exclude_from_walk(value)
-        old = self._values.pop(key)
+        old = self._pop(key)
         assert old is not None
         self._forget(key, old, value)
         is_original = self._holds_original(key)
@@ -509,7 +525,7 @@ class Database:
         for number, key in enumerate(self._records().stored):
             if number % RECORDS_PER_PAUSE == 0:
                 pause_point()
-            stored = self._values.pop(key)
+            stored = self._pop(key)
             if stored is None:
                 continue
             value = with_deadline(stored)[0]
@@ -644,7 +660,7 @@ class Database:
         if due:
             leftovers, size = Leftovers(), self.size
             for key in self._deadlines.take_first(due):
-                if (old := self._values.pop(key)) is not None:
+                if (old := self._pop(key)) is not None:
                     self._uncount(key, old)
                     self._events.key_changed(key)
                     self._notifier.notify(EventClass.EXPIRED, b"expired", key, self)
@@ -767,6 +783,7 @@ class Database:
         stored: Stored = Expiring(value, deadline_ms) if deadline_ms else value
         if (old := self._values.load(key, stored)) is not None:
             self._forget(key, old)
+        self._note_new(key)
         if deadline_ms:
             self._deadlines.load(deadline_ms, key)
             self._clock.next_ms = min(self._clock.next_ms, deadline_ms)

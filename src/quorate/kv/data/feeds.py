@@ -18,7 +18,12 @@ from typing import Final
 from quorate.kv.data.database import Database
 from quorate.kv.data.deadlines import Clock
 from quorate.kv.data.events.stream import EventStream
-from quorate.kv.data.feed_definition import INTERNAL_PREFIX, MAX_FEED_VALUE_BYTES, Feed
+from quorate.kv.data.feed_definition import (
+    CONSUMER_PREFIX,
+    INTERNAL_PREFIX,
+    MAX_FEED_VALUE_BYTES,
+    Feed,
+)
 from quorate.kv.data.packing import Encoded, Kept, Ledger
 from quorate.kv.data.tokens import Tokens
 from quorate.kv.data.types.collection import Collection, total_length
@@ -110,6 +115,19 @@ class FeedStreams:
         """Appends a change of a whole database, or of `ALL_DATABASES`, to every feed."""
         for feed in self.table.by_stream.values():
             self._append(feed, self._fields(number, b"", event, None))
+
+    def advance_consumers(self) -> None:
+        """Moves each consumer to the end of its feed, before a flush or swap is recorded.
+
+        The consumer's results are in database 0 too. It must not add to them for earlier changes.
+        """
+        ends = [format_id(self.stream_of(feed).last_id) for feed in self.table.by_stream.values()]
+        by_epoch, database = {end.partition(b"-")[0]: end for end in ends}, self._databases[0]
+        for key in [key for key in database.lasting if key.startswith(CONSUMER_PREFIX)]:
+            position = database.get(key)
+            if type(position) is bytes and (end := by_epoch.get(position.partition(b"-")[0])):
+                database.set(key, end)
+            pause_point()
 
     def move_from(self, old: Database) -> None:
         """Moves the streams to database 0, if a flush or swap has replaced it."""

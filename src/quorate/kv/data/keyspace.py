@@ -93,6 +93,8 @@ class Keyspace:
         """Replaces `greatest_size` during a write governed by an `Admission`; otherwise 0."""
         self.has_reserve = False
         """Whether the rules of `Since.RESERVE` hold; read-only."""
+        self.keeps_lasting = False
+        """Whether the rules of `Since.LASTING_LOCKS` hold; read-only."""
         self.has_expired = False
         """Whether the last freeing in this entry left expired keys or fields behind; read-only."""
         self.packing_position: int | None = None
@@ -146,6 +148,7 @@ class Keyspace:
 
     def set_level(self, level: int) -> None:
         self.has_reserve = level >= Since.RESERVE
+        self.keeps_lasting = level >= Since.LASTING_LOCKS
         old_level, self._ledger.level = self._ledger.level, level
         size = self.size
         for database in self.databases:
@@ -280,12 +283,15 @@ class Keyspace:
     # ------------------------------------------------------------------ whole databases
 
     def swap(self, one: int, other: int) -> None:
-        """Swaps two databases. The streams of the feeds stay in database 0."""
+        """Swaps two databases. Feed streams, and since level 11 lasting keys, stay in place."""
         self._record_databases()
         databases, first = self.databases, self.databases[0]
+        if self.keeps_lasting and 0 in (one, other):
+            self.feeds.advance_consumers()
         databases[one], databases[other] = databases[other], databases[one]
         databases[one].note_change_of_all()
         databases[other].note_change_of_all()
+        self._exchange_lasting(databases[one], databases[other])
         self.feeds.move_from(first)
         self.feeds.record_in_all(b"swapdb", one)
         self.feeds.record_in_all(b"swapdb", other)
@@ -294,12 +300,15 @@ class Keyspace:
     def clear(self, only: Database | None = None, *, changes_all: bool = True) -> None:
         """Removes all keys, or all keys in one database. `free` releases their memory later.
 
-        Feed streams are kept, so that their readers learn about the flush.
+        Feed streams are kept, so that their readers learn about the flush. Since level 11, so are
+        the keys that are `is_lasting`.
 
         If `changes_all` is false, the record of changes is left untouched. A transaction still
         notices if a watched key is gone, or was set and removed after the `WATCH`.
         """
         self._record_databases()
+        if self.keeps_lasting and only in (None, self.databases[0]):
+            self.feeds.advance_consumers()
         if only is None:
             self.feeds.record_in_all(b"flushall", ALL_DATABASES)
         else:
@@ -316,9 +325,23 @@ class Keyspace:
             if number == 0:
                 self.feeds.move_from(database)
             if database is not self.databases[number]:
+                self._exchange_lasting(database, self.databases[number])
                 self._drop_or_keep(database)
         self.clock.next_ms = min(database.next_deadline_ms for database in self.databases)
         self.events.all_keys_changed()
+
+    def _exchange_lasting(self, one: Database, other: Database) -> None:
+        """Returns lasting keys to their database number, after `one` has replaced `other`."""
+        if not self.keeps_lasting or not (one.lasting or other.lasting):
+            return
+        self.suspend_key_events()  # clients see no change to these keys
+        spare = self._new_database()
+        for source, target in ((other, spare), (one, other), (spare, one)):
+            for key in list(source.lasting):
+                if source.kept(key) is not None:
+                    source.move(key, target)
+                pause_point()
+        self.resume_key_events()
 
     def _drop_or_keep(self, database: Database) -> None:
         """Drops a replaced database, or keeps it for `undo`."""
@@ -387,6 +410,7 @@ class Keyspace:
         self.end_recording()
         self.scripts = ScriptStore()
         self.set_feeds(NO_FEEDS)
+        self.keeps_lasting = False
         self.clear()
 
     # ------------------------------------------------------------------ expiry and freeing

@@ -253,6 +253,10 @@ class Supervisor(ProxiedCluster):
 
 _COMMAND_TIMEOUT_S = 10.0
 _OPEN_USER = (b"reset", b"on", b"nopass", b"~*", b"&*", b"+@all")
+_DELETE_LASTING_KEYS = b"""for database = 0, 15 do
+  redis.call('SELECT', database)
+  for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('DEL', key) end
+end"""
 
 
 class _CleanState(NamedTuple):
@@ -275,7 +279,7 @@ class _CleanState(NamedTuple):
         return cls(settings, users)
 
     async def restore(self) -> None:
-        """Closes all connections. Removes data, feeds, scripts, functions, users and stats."""
+        """Closes all connections. Removes data, locks, feeds, code, users and stats."""
         async with contextlib.AsyncExitStack() as stack:
             nodes = [await stack.enter_async_context(_connected(at)) for at in self.settings]
             await self._restore_users(nodes[0])
@@ -288,6 +292,7 @@ class _CleanState(NamedTuple):
                 await _restore_settings(node, settings)
             for stream, *_ in await _call(nodes[0], b"QUORATE.FEED", b"LIST"):
                 await _call(nodes[0], b"QUORATE.FEED", b"DEL", stream)
+            await _call(nodes[0], b"EVAL", _DELETE_LASTING_KEYS, b"0")
             await _call(nodes[0], b"SCRIPT", b"FLUSH")
             await _call(nodes[0], b"FUNCTION", b"FLUSH")
             for node in nodes:

@@ -271,7 +271,7 @@ class LeaseKeeper:
             elif contender.state in {ContenderState.JOINING, ContenderState.WAITING}:
                 self._waiter_answered(call, result, now)
         else:
-            # Only a release, a flush or a restore can remove a lease that has not expired.
+            # Only a release, a deletion or a restore can remove a lease that has not expired.
             is_gone = not result and not contender.may_have_left and now < contender.expires_at
             self._end(contender, contender.lost_error(GONE) if is_gone else None)
         self._advance(contender, now)

@@ -27,7 +27,7 @@ LEADER_SCRIPT = resources.files(__package__).joinpath("leader.lua").read_bytes()
 _LOCK_SHA = hashlib.sha1(LOCK_SCRIPT, usedforsecurity=False).hexdigest().encode()
 
 NAMES_KEY = b"quorate:locks"
-GONE = "the cluster has removed it, as after a flush or a restore"
+GONE = "the cluster has removed it, as after a restore"
 
 
 class ScriptMissingError(NotExecutedError):

@@ -5,12 +5,12 @@ transaction for a change first reads that key. It runs the handler and advances 
 the key still has the value that this process saw last. If two processes use the same consumer name,
 only one of them commits each change, and the other learns the new position.
 
-A flush deletes the position together with the handler's results. The consumer then resumes at the
-flush. That leaves the same data as if it had handled the earlier changes before the flush.
+A flush deletes the handler's results, and moves the position to just before the flush. That leaves
+the same data as if the consumer had handled the earlier changes before the flush.
 
-Once the feed has dropped the flush event, a flushed consumer cannot be told from a new one. A
-consumer with neither a position nor a `start` therefore starts only if the feed still contains all
-its changes.
+Before level 11, a flush deletes the position, and the consumer searches the feed for the flush.
+Once the feed has dropped that event, a flushed consumer cannot be told from a new one. A consumer
+with neither a position nor a `start` therefore starts only if the feed still has all its changes.
 """
 
 from collections import deque
