@@ -29,7 +29,8 @@ No worker is killed, but RQ's exit by themselves. The producer's proxy stays ali
 of `--jobs` until the last kill. A job that has left its queue and never ran is *lost* if no worker
 received it. Otherwise it was *dropped* by a worker whose next command failed. Jobs that the library
 itself *redelivered* do not count as duplicates. *Recovered* and *unrecovered* are the proxies' own
-counts of takes, which are read just before each kill and at the end.
+counts of takes, which are read just before each kill and at the end. An RQ worker sends dozens of
+commands per job, so only a few kills in a hundred hit a take.
 
 A run ends when the library has had time to redeliver, and no job has run for `--late-s`. A job that
 is still stored then is *stranded*, not lost. After server faults, RQ needs `--late-s 90`.
