@@ -1,6 +1,7 @@
 """The asyncio protocol that connects one client's socket to the proxy core."""
 
 import asyncio
+import os
 from collections import deque
 from collections.abc import Callable
 from typing import Final, cast
@@ -41,6 +42,7 @@ class ProxySocket(asyncio.Protocol):
             addresses = unix_address(own), unix_address(own)
         else:
             addresses = shown_address(peer), shown_address(own)
+        self._descriptor: int = transport.get_extra_info("socket").fileno()
         self._client = self._proxy.accept(self, addresses)
 
     def data_received(self, data: bytes) -> None:
@@ -74,6 +76,19 @@ class ProxySocket(asyncio.Protocol):
             self._write_pieces()
         else:
             self._write(data)
+
+    def send_now(self, data: bytes) -> None:
+        """Bypasses the transport, since uvloop would write only after all other callbacks."""
+        if self._transport.is_closing():
+            return
+        if not self.unsent_bytes():
+            try:  # noqa: SIM105 - `suppress` is slow
+                data = data[os.write(self._descriptor, data) :]
+            except OSError:  # the transport waits for room, or reports the error
+                pass
+        if data:
+            self._transport.set_write_buffer_limits(0)  # to learn when the last byte has left
+            self.send(data)
 
     def _write_pieces(self) -> None:
         while self._pieces and (

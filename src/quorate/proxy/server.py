@@ -43,6 +43,7 @@ from quorate.proxy.client_socket import ProxySocket
 from quorate.proxy.core.links import MAX_POOLED_LINKS, CoreT, ReplyMeter
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
+from quorate.proxy.journal_files import JournalFiles, default_directory
 from quorate.proxy.succession import ask_predecessors
 from quorate.runtime.background import report_failure
 from quorate.runtime.clock import monotonic_us
@@ -94,7 +95,11 @@ def run_proxy(config: ProxyConfig) -> bool:
     """
     gc.freeze()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        return runner.run(_ProxyServer(config).run())
+        return runner.run(_serve(config))
+
+
+async def _serve(config: ProxyConfig) -> bool:
+    return await _ProxyServer(config).run()  # its core starts timers, so it needs a running loop
 
 
 class _Stage(enum.Enum):
@@ -117,7 +122,8 @@ class _ProxyServer:
         self._certificates = Certificates(config.access.tls, config.tls_files)
         self._dialer = CertifiedDialer(self._certificates, route.settings.connect_timeout_us)
         settings = _fit_open_files(config.settings)
-        self._proxy = RedisProxy(self, route, random.SystemRandom(), settings)
+        journals = JournalFiles(default_directory(), self.warn)
+        self._proxy = RedisProxy(self, route, random.SystemRandom(), settings, journals)
         self._client_listeners = contextlib.ExitStack()
         self._http_listeners = contextlib.ExitStack()
         self._stage = _Stage.SERVING

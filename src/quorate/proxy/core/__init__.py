@@ -9,5 +9,6 @@ changes only in its own methods.
 `commands` decides how each command is executed, with the help of `writes`, `transactions`,
 `blocking`, `logins`, `client_commands`, `pool_checks`, `caches`, `asking` and `rejections`.
 Requests reach the nodes through `links`, `checks` and `pinned`. `waiters`, `undelivered` and the
-rules for `jobs` are shared by all clients.
+rules for `jobs` are shared by all clients. The `journal` records the takes in flight, for the next
+proxy's `recovery`.
 """

@@ -76,7 +76,8 @@ class _BlockedCall:
             return encode_null_array(client.protocol) if reply is None else reply.data
 
     def _take(self, request: LinkRequest) -> Exchange[object]:
-        client, request.has_pops = self._client, True
+        client = self._client
+        client.shared.undelivered.track(request)
         if not client.links.is_own_link_connected:
             return (yield from self._connect_and_send(request))
         yield from self._check_phase()

@@ -38,11 +38,13 @@ from quorate.proxy.core.input import CHUNK_BYTES, ClientInput
 from quorate.proxy.core.invalidations import ClientInvalidations
 from quorate.proxy.core.jobs.libraries import JobLibraries
 from quorate.proxy.core.jobs.rules import WAIT
+from quorate.proxy.core.journal import Journal, JournalDirectory
 from quorate.proxy.core.links import LARGE_BYTES, ProxyHost, ProxyLinks, ReplyMeter
 from quorate.proxy.core.login_attempts import LoginAttempts
 from quorate.proxy.core.output import ClientOutput, ClientSocket
 from quorate.proxy.core.pinned import Pin, PushedInvalidation
 from quorate.proxy.core.pipeline import RESENT, Pipeline
+from quorate.proxy.core.recovery import Recovery
 from quorate.proxy.core.resends import ExpectedResends, FirstWrites
 from quorate.proxy.core.settings import ProxySettings
 from quorate.proxy.core.undelivered import Undelivered
@@ -77,6 +79,7 @@ class ProxyClients:
         rng: random.Random,
         settings: ProxySettings,
         execute_next: Callable[["ProxyClient"], Exchange[list[bytes]]],
+        journals: JournalDirectory | None,
     ) -> None:
         self.host = host
         self.settings = settings
@@ -88,7 +91,9 @@ class ProxyClients:
         self.checks = Checks(host, self.links)
         self.waiters = Waiters(host, self.links)
         self.jobs = JobLibraries()
-        self.undelivered = Undelivered(host, self.links, self.jobs)
+        journal = None if journals is None else Journal(journals, route.pin, self.counters)
+        self.undelivered = Undelivered(host, self.links, self.jobs, journal)
+        self.recovery = Recovery(host, self.links, self.undelivered, self.counters, journals)
         self.parser = Parser(COMMAND_TABLE, NodeLimits())
         self.parser.set_level(max(each.level for each in COMMAND_TABLE.commands.values()))
         self.resends = ExpectedResends(host, self.links, self.jobs)
@@ -364,6 +369,7 @@ class ProxyClient:
 
     def advance(self) -> None:
         """Executes waiting commands. Also call this when the socket has sent most of its buffer."""
+        self.output.close_sent_records()
         if self.execution.is_idle and self.input.waiting:  # they waited for the client to read
             self.pipeline.restart_timeout(self.now())
         self._execute()
@@ -535,6 +541,9 @@ class ProxyClient:
         if self.context.is_muted:
             self.context.note_muted_reply()
             output.add_replies([], [])
+            for pop in pops:  # the client has asked not to receive them
+                for position in range(len(pop.commands)):
+                    pop.close_record(position)
         elif self.phase is _LEFT and any(map(self.shared.undelivered.needs_reader, pops)):
             output.discard_from_now_on()
             self._put_back(pops)

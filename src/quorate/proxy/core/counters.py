@@ -10,6 +10,9 @@ class ProxyCounters:
         self.closed = dict.fromkeys(("connections", "memory", "login", "node"), 0)
         self.abandoned_writes = 0
         self.overload_rejections = 0
+        self.recovered_takes = 0
+        self.unrecovered_takes = 0
+        self.unjournaled_takes = 0
 
     def count_commands(self, count: int) -> None:
         self.commands += count

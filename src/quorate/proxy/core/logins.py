@@ -50,6 +50,7 @@ def _log_in(client: ProxyClient, words: Words, protocol: int, then: Words | None
     profile = client.profile.with_login(login)
     may_select = not profile.database or (yield from _may_select(client, profile))
     client.context.log_in(login, may_select=may_select)
+    shared.recovery.note_login(client.profile)
     yield from tell_pin(client, words)
 
 

@@ -3,7 +3,7 @@
 import enum
 from typing import Final, Protocol
 
-from quorate.client.core.pipelines.requests import LinkRequest
+from quorate.client.core.pipelines.requests import LinkRequest, TakeRecord
 from quorate.proxy.core.links import LARGE_BYTES
 
 _KEEPALIVE_START = b">2\r\n+quorate-waiting\r\n+"
@@ -15,6 +15,9 @@ class ClientSocket(Protocol):
     """A client's socket, as the core sees it. No method calls back before it returns."""
 
     def send(self, data: bytes) -> None: ...
+
+    def send_now(self, data: bytes) -> None:
+        """Like `send`, but passes as much as possible to the kernel before it returns."""
 
     def unsent_bytes(self) -> int: ...
 
@@ -56,6 +59,8 @@ class ClientOutput:
         self.unflushed_pops: list[LinkRequest] = []
         """The takes whose replies are not flushed yet."""
         self._flushed_bytes = 0
+        # The records of the takes that are in the socket's buffer, and where their replies end.
+        self._unsent_records: list[tuple[int, dict[int, TakeRecord]]] = []
         self._is_reading = True
         self._is_socket_empty = True  # True only if nothing was sent since the socket said so
         self._held_pushes: bytearray | None = None  # they follow the next replies
@@ -126,15 +131,33 @@ class ClientOutput:
         if not self._parts:
             return
         data, self._parts, self._part_bytes = b"".join(self._parts), [], 0
-        if self.unflushed_pops:
-            self.unflushed_pops = []
         self._flushed_bytes += len(data)
         self._is_socket_empty = False
         if self._state is _KEEPING_ALIVE:
             self._state = _OPEN
             self._socket.send(_KEEPALIVE_END)
-        if self._state is _OPEN:
+        if self.unflushed_pops:
+            self._send_takes(data)
+        elif self._state is _OPEN:
             self._socket.send(data)
+
+    def _send_takes(self, data: bytes) -> None:
+        """A kill between sending a take's reply and closing its record duplicates the job."""
+        pops, self.unflushed_pops = self.unflushed_pops, []
+        for pop in pops:
+            if pop.records is not None:
+                self._unsent_records.append((self._pop_ends[1], pop.records))
+        if self._state is _OPEN:
+            self._socket.send_now(data)
+        self.close_sent_records()
+
+    def close_sent_records(self) -> None:
+        """Closes the records of the replies that the kernel has accepted, or that were dropped."""
+        if self._unsent_records:
+            sent_bytes = self._flushed_bytes + self._part_bytes - self.unsent_bytes
+            while self._unsent_records and self._unsent_records[0][0] <= sent_bytes:
+                for record in self._unsent_records.pop(0)[1].values():
+                    record.close()
 
     def keep_alive(self) -> None:
         """Sends a byte that restarts the client's read timeout. The client must ignore pushes.
@@ -157,6 +180,7 @@ class ClientOutput:
 
     def note_disconnect(self) -> None:
         self._state = _DISCONNECTED
+        self.close_sent_records()
 
     def withdraw(self) -> list[LinkRequest]:
         """Drops the unflushed output and all later output. Returns its takes, newest first."""
@@ -186,8 +210,10 @@ class ClientOutput:
         would double the buffer size.
         """
         pops = self.withdraw() if self.unflushed_pops else self._unsent_pops()
+        if pops and self._unsent_records and self._unsent_records[-1][1] is pops[0].records:
+            self._unsent_records.pop()  # its put-back continues the records
         if self.is_connected:
-            self._state = _DISCONNECTED
+            self.note_disconnect()
             self._socket.abort()
         return pops
 

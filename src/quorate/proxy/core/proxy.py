@@ -11,6 +11,7 @@ from quorate.client.core.pipelines.requests import LinkRequest, Repeat
 from quorate.node.monitoring.metrics import Samples, family_lines
 from quorate.proxy.core.client import ProxyClient, ProxyClients
 from quorate.proxy.core.commands import execute_next
+from quorate.proxy.core.journal import JournalDirectory
 from quorate.proxy.core.links import ProxyHost, describe_refusal
 from quorate.proxy.core.output import ClientSocket
 from quorate.proxy.core.settings import ProxySettings
@@ -25,13 +26,18 @@ class RedisProxy:
 
     To stop it, call `drain`, `stop`, `give_up` and `close`, in this order. The first three are
     optional, and unnecessary once the proxy `is_idle`. The login in the route's profile is used
-    only by `check_cluster`.
+    only by `check_cluster`. Without `journals`, killing the proxy loses the takes in flight.
     """
 
     def __init__(
-        self, host: ProxyHost, route: Route, rng: random.Random, settings: ProxySettings
+        self,
+        host: ProxyHost,
+        route: Route,
+        rng: random.Random,
+        settings: ProxySettings,
+        journals: JournalDirectory | None = None,
     ) -> None:
-        self._clients = ProxyClients(host, route, rng, settings, execute_next)
+        self._clients = ProxyClients(host, route, rng, settings, execute_next, journals)
         self._links = self._clients.links
         self._last_id = 0
         self._unknown_before_giving_up: int | None = None
@@ -80,10 +86,12 @@ class RedisProxy:
 
     def drain(self) -> None:
         """Hands out no more jobs, so that workers can finish theirs. Serves everything else."""
+        self._clients.recovery.stop()
         self._clients.drain()
 
     def stop(self) -> None:
         """Closes each client when its pipeline is answered."""
+        self._clients.recovery.stop()
         for client in list(self._clients.by_id.values()):
             client.close_when_answered()
 
@@ -100,6 +108,8 @@ class RedisProxy:
         self._links.for_data.close()
         self._clients.checks.close()
         self._clients.waiters.close()
+        self._clients.recovery.stop()
+        self._clients.undelivered.close()
 
     def check_cluster(self, report: Callable[[str], object]) -> None:
         """Tries a read and reports why it failed, or "" if it succeeded or only needs a login."""
@@ -156,6 +166,21 @@ class RedisProxy:
                 "lost_elements_total",
                 "Pops whose elements reached no client and could not be put back.",
                 self._links.route.cluster.outages.lost_elements,
+            ),
+            (
+                "recovered_takes_total",
+                "Pops that an earlier proxy had not delivered, and this proxy has taken over.",
+                counters.recovered_takes,
+            ),
+            (
+                "unrecovered_takes_total",
+                "Pops in an earlier proxy's journal that could not be recovered.",
+                counters.unrecovered_takes,
+            ),
+            (
+                "unjournaled_takes_total",
+                "Pops that could not be recorded in the journal, so that a crash may lose them.",
+                counters.unjournaled_takes,
             ),
         ]
         lines: list[str] = []

@@ -13,6 +13,8 @@ take is in doubt, its link still learns the outcome. Then:
 Until a move or an `XREADGROUP` is settled, other commands on its destination or stream wait.
 Otherwise a consumer could find the element there, and receive it a second time afterwards.
 
+The `journal` records all of this, in case the proxy is killed before it has finished.
+
 Recovering a job is more reliable than predicting when its client will give up. Some libraries add a
 blocking command's timeout to their own timeout, others do not, and applications change both values.
 """
@@ -35,6 +37,7 @@ from quorate.protocol.replies import Shape, Shaped
 from quorate.protocol.stream_ids import format_id, make_id, previous_id
 from quorate.proxy.core.execution import Exchange, WaitQueue
 from quorate.proxy.core.jobs.libraries import JobLibraries
+from quorate.proxy.core.journal import Journal, Record
 from quorate.proxy.core.links import DrivenLink, ProxyHost, ProxyLinks, user_of
 from quorate.wire.resp_reply import RespVersion, encode_reply
 
@@ -124,11 +127,13 @@ def _without_attempt(command: Words) -> Words:
     return command[2:] if command[0] == ATTEMPT and len(command) > 2 else command
 
 
-def _keys_to_guard(request: LinkRequest) -> list[bytes]:
+def keys_to_guard(commands: list[Words]) -> list[bytes]:
     keys: list[bytes] = []
-    for command in map(_without_attempt, request.commands):
+    for command in map(_without_attempt, commands):
         if command[0].upper() in _MOVES:
             keys += command[2:3]
+        elif command[1:2] == [_MOVE_BACK]:
+            keys += command[4:5]
         elif (read := GroupRead.of(command)) is not None:
             keys += read.starts
     return keys
@@ -137,7 +142,9 @@ def _keys_to_guard(request: LinkRequest) -> list[bytes]:
 class Undelivered:
     """The takes of all clients that have yet to be recovered."""
 
-    def __init__(self, host: ProxyHost, links: ProxyLinks, jobs: JobLibraries) -> None:
+    def __init__(
+        self, host: ProxyHost, links: ProxyLinks, jobs: JobLibraries, journal: Journal | None
+    ) -> None:
         self.settled = WaitQueue()
         """The queue that is woken whenever a key is no longer guarded."""
         self.entries: OrderedDict[GroupConsumer, list[bytes]] = OrderedDict()
@@ -145,6 +152,8 @@ class Undelivered:
         self._host = host
         self._links = links
         self._jobs = jobs
+        self._journal = journal
+        self._entry_records: dict[GroupConsumer, Record] = {}
         self._guarded_keys: Counter[bytes] = Counter()  # with the number of unsettled takes
         self._unsettled = 0  # requests in doubt, and writes that undo them
         self._putting_back: set[DrivenLink] = set()
@@ -168,6 +177,22 @@ class Undelivered:
             if self.is_take(command):
                 return position
         return len(commands)
+
+    def track(self, request: LinkRequest) -> None:
+        """Marks a request that contains takes, and gives each take a record."""
+        request.has_pops, profile = True, request.profile
+        if (journal := self._journal) is not None:
+            user, is_single = user_of(profile), len(request.commands) == 1
+            request.records = {
+                position: journal.new_record(command, user, profile.database, profile.protocol)
+                for position, command in enumerate(request.commands)
+                if is_single or self.is_take(command)
+            }
+
+    def close(self) -> None:
+        """Deletes an empty journal. Any other stays locked, since the links may still use it."""
+        if self._journal is not None and not self._journal.open_records:
+            self._journal.close()
 
     def needs_reader(self, request: LinkRequest) -> bool:
         """Whether a request's takes are reversed if its client has closed without reading.
@@ -194,11 +219,12 @@ class Undelivered:
                 self._host.call_later(_CHECK_US, partial(link.post, check))
             else:
                 self._recover(request)
-                self._settle(keys)
+                self.settle(keys)
 
         self._follow(link)
-        if (keys := _keys_to_guard(request)) or any(map(self._jobs.taker_of, request.commands)):
-            self._begin(keys)
+        keys = keys_to_guard(request.commands)
+        if keys or any(map(self._jobs.taker_of, request.commands)):
+            self.begin(keys)
             link.post(check)
 
     def guards(self, commands: list[Words]) -> bool:
@@ -217,10 +243,14 @@ class Undelivered:
         for stream, start in read.starts.items():
             consumer = GroupConsumer.of(sender.profile, stream, read.group, read.consumer)
             while start == b">" and consumer in self.entries:
-                if entries := (yield from self._read_again(sender, consumer, read)):
+                entries = yield from self._read_again(sender, consumer, read)
+                record = self._record_entries(consumer, [entry[0] for entry in entries])
+                self._save_entries(consumer)
+                if entries:
                     value: Any = [[stream, entries]]
                     take = sender.request([command], Repeat.IN_SESSION)
                     take.is_private, take.replies = True, [RawReply(value, b"")]
+                    take.records = None if record is None else {0: record}
                     sender.pops.append(take)  # in case this reply is not delivered either
                     reply = Shaped(Shape.MAP, [stream, entries]) if protocol == 3 else value
                     return encode_reply(reply, protocol)
@@ -233,6 +263,8 @@ class Undelivered:
                 found = {each if isinstance(each, bytes) else each[0] for each in entries if each}
                 ids = self.entries.pop(consumer, ())
                 self._keep_entries(consumer, [each for each in ids if each not in found])
+                if ids:
+                    self._save_entries(consumer)
 
     def _read_again(
         self, sender: Sender, consumer: GroupConsumer, read: GroupRead
@@ -264,51 +296,77 @@ class Undelivered:
 
     def _keep_entries(self, consumer: GroupConsumer, ids: list[bytes]) -> None:
         if ids:
-            self.entries[consumer] = sorted([*self.entries.pop(consumer, ()), *ids], key=_order)
+            self.entries[consumer] = sorted({*self.entries.pop(consumer, ()), *ids}, key=_order)
             if len(self.entries) > MAX_CONSUMERS:
-                self.entries.popitem(last=False)
+                self._save_entries(self.entries.popitem(last=False)[0])
+
+    def _save_entries(self, consumer: GroupConsumer) -> None:
+        """Replaces the journal's record of a consumer's missed entries."""
+        earlier = self._entry_records.pop(consumer, None)
+        if (record := self._record_entries(consumer, self.entries.get(consumer, []))) is not None:
+            self._entry_records[consumer] = record
+        if earlier is not None:
+            earlier.close()
+
+    def _record_entries(self, consumer: GroupConsumer, ids: list[bytes]) -> Record | None:
+        """Records ids as an `XREADGROUP` that has returned them."""
+        if self._journal is None or not ids:
+            return None
+        user, database, stream, group, name = consumer
+        command = [GROUP_READ, b"GROUP", group, name, b"STREAMS", stream, b">"]
+        record = self._journal.new_record(command, user, database, 2)
+        value: Any = [[stream, [[each] for each in ids]]]
+        record.note_reply(RawReply(value, encode_reply(value, 2)), self._host.now())
+        return record
 
     # ------------------------------------------------------------------ recovery
 
     def _recover(self, request: LinkRequest) -> None:
         profile, answered = request.profile, zip(request.commands, request.replies, strict=False)
-        for words, reply in list(answered)[::-1]:
+        for position, (words, reply) in list(enumerate(answered))[::-1]:
             command, value = _without_attempt(words), value_of(reply)
             if command[0].upper() in _MOVES and isinstance(value, bytes):
                 ends = map(bytes.upper, command[3:5]) if len(command) > 4 else (b"RIGHT", b"LEFT")
                 undo = [b"EVAL", _MOVE_BACK, b"2", *command[1:3], *ends, value]
-                self._undo(LinkRequest([undo], Repeat.IN_SESSION, profile), request, command[2:3])
+                self.undo(request.put_back_with(undo, position))
             elif (rules := self._jobs.taker_of(command)) and (
                 job := rules.put_back(command, value)
             ):
-                write = LinkRequest([job], Repeat.IN_SESSION, profile)
+                write = request.put_back_with(job, position)
                 write.is_put_back = True
-                self._undo(write, request, [])
-            elif (read := GroupRead.of(command)) is not None:
-                self._keep_new_entries(profile, read, value)
+                self.undo(write)
+            elif command[0].upper() not in POPS:
+                if (read := GroupRead.of(command)) is not None:
+                    self._keep_new_entries(profile, read, value)
+                request.close_record(position)
 
     def _keep_new_entries(self, profile: Profile, read: GroupRead, value: object) -> None:
         for stream, entries in _entries_by_stream(value).items():
             if read.starts[stream] == b">":
                 consumer = GroupConsumer.of(profile, stream, read.group, read.consumer)
                 self._keep_entries(consumer, [entry[0] for entry in entries])
+                self._save_entries(consumer)
 
-    def _undo(self, write: LinkRequest, take: LinkRequest, keys: list[bytes]) -> None:
+    def undo(self, write: LinkRequest) -> None:
+        """Sends a write that reverses a take."""
+
         def ended(result: Any) -> None:  # noqa: ANN401 - replies or an exception
             outcome = result if isinstance(result, Exception) else value_of(result[0])
             if is_error(outcome):
                 self._links.route.cluster.outages.note_lost_element(outcome)
-            self._settle(keys)
+            write.close_record(0)
+            self.settle(keys)
 
-        write.generation = take.generation
-        self._begin(keys)
+        keys = keys_to_guard(write.commands)
+        self.begin(keys)
         self._links.for_data.get(write.profile).submit(DriverCall(write, None, ended))
 
-    def _begin(self, keys: list[bytes]) -> None:
+    def begin(self, keys: list[bytes]) -> None:
+        """Guards these keys, and keeps the proxy from being idle, until `settle`."""
         self._unsettled += 1
         self._guarded_keys.update(keys)
 
-    def _settle(self, keys: list[bytes]) -> None:
+    def settle(self, keys: list[bytes]) -> None:
         self._unsettled -= 1
         self._guarded_keys -= Counter(keys)
         if any(key not in self._guarded_keys for key in keys):

@@ -53,7 +53,8 @@ def send_write(
             client.shared.checks.queries.note_command(command)
     request = client.request(run, repeat)
     if client.shared.undelivered.first_take(run) < len(run):
-        request.has_pops, request.needs_reply = True, client.shared.undelivered.is_take
+        client.shared.undelivered.track(request)
+        request.needs_reply = client.shared.undelivered.is_take
     request.is_put_back = client.habits.begin_write(commands) and not pipeline.is_rejected
     request.follows_write = pipeline.has_written
     request.max_scripts = client.runs.max_scripts

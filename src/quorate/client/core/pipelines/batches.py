@@ -40,7 +40,6 @@ from quorate.client.core.pipelines.errors import ClusterMovedError, NoRouteError
 from quorate.client.core.pipelines.queues import LinkQueue, LinkQueues
 from quorate.client.core.pipelines.replies import RawReply, value_of
 from quorate.client.core.pipelines.requests import (
-    IN_SESSION,
     UNKNOWN,
     LinkCalls,
     LinkRequest,
@@ -98,7 +97,7 @@ class MergedBatch:
             self.session.next_seq += len(request.commands)
 
 
-def _is_out_of_memory(error: object) -> bool:
+def is_out_of_memory(error: object) -> bool:
     return "maxmemory" in str(error)  # redis-py removes the code `OOM`
 
 
@@ -108,6 +107,13 @@ def _replace_late(request: LinkRequest, waited_us: int) -> None:
         if not is_error(value) and is_late(request.commands[at], waited_us, is_nil=value is None):
             is_raw = type(reply) is RawReply
             request.replies[at] = RawReply(LATE, f"-{LATE}\r\n".encode()) if is_raw else LATE
+
+
+def _record_replies(request: LinkRequest, replies: list[Any], now: int) -> None:
+    """Passes a request's next replies to their records."""
+    for position, record in request.unanswered_records():
+        if (at := position - len(request.replies)) < len(replies):
+            record.note_reply(replies[at], now)
 
 
 class LinkBatches:
@@ -163,8 +169,15 @@ class LinkBatches:
         if not (batch.requests[0].is_put_back and self._connections.is_recovering):
             is_retry = batch.is_in_doubt and not batch.was_split  # the rest may be new, and slow
             words.append(self._queues.option_for(batch.queue, is_retry=is_retry))
+        seq: i64 = batch.seq
         for request in batch.requests:
-            for command in request.commands[len(request.replies) :]:
+            answered: i64 = len(request.replies)
+            if request.records is not None:
+                for position, record in request.unanswered_records():
+                    number = seq + position - answered
+                    record.note_sent(request.commands[position], batch.session, number, now)
+            for command in request.commands[answered:]:
+                seq += 1
                 words.append(b"%d" % len(command))
                 words += command
         self._connections.send(batch, tuple(words), now)
@@ -209,6 +222,8 @@ class LinkBatches:
         self._queues.note_delays(queue, requests, batch.session.used_at, now)
         for request in requests:
             begin, end = end, end + len(request.commands) - len(request.replies)
+            if request.records is not None:
+                _record_replies(request, replies[begin:end], now)
             request.replies += replies[begin:end]
             request.generation, request.progress_at = self.generation, now
             if end <= len(replies):
@@ -258,6 +273,7 @@ class LinkBatches:
                 self._dissolve(batch)
             case Meaning.INVALID:
                 (request,) = batch.requests
+                _record_replies(request, [reply] * len(request.commands), now)
                 request.replies = [reply] * len(request.commands)
                 self._end_batch(batch)
                 self._complete(request, now)
@@ -287,7 +303,7 @@ class LinkBatches:
     def _complete(self, request: LinkRequest, now: int) -> None:
         """Ends a write that has all its replies."""
         errors = [*filter(is_error, map(value_of, request.replies))] if request.is_put_back else []
-        if errors and sum(map(_is_out_of_memory, errors)) == len(request.replies):
+        if errors and sum(map(is_out_of_memory, errors)) == len(request.replies):
             request.replies = []
             self._queues.postpone(request, str(errors[0]), now)
             return
@@ -310,6 +326,8 @@ class LinkBatches:
 
     def give_up(self, request: LinkRequest, error: Exception, now: int) -> None:
         """Ends a write that cannot be resolved in the background either."""
+        for _, record in request.unanswered_records():
+            record.close()
         if request.ticket is not None:
             self.leave(request, error, now)
         if request in self._calls.background:
@@ -325,12 +343,11 @@ class LinkBatches:
 
     def put_back(self, pop: LinkRequest, replies: list[Any], now: int) -> None:
         if pop.has_pops:
-            for command, reply in list(zip(pop.commands, replies, strict=False))[::-1]:
-                if (undo := undo_of(command, value_of(reply))) is not None:
-                    self._add_put_back(undo, pop, now)
+            for position in reversed(range(min(len(pop.commands), len(replies)))):
+                if undo := undo_of(pop.commands[position], value_of(replies[position])):
+                    self._add_put_back(pop.put_back_with(undo, position), now)
 
-    def _add_put_back(self, undo: list[bytes], pop: LinkRequest, now: int) -> None:
-        write = LinkRequest([undo], IN_SESSION, pop.profile, None, pop.generation)
+    def _add_put_back(self, write: LinkRequest, now: int) -> None:
         write.is_put_back, self._calls.background[write] = True, None
         self._queues.add(write)
         if write.generation != self.generation:
@@ -367,6 +384,8 @@ class LinkBatches:
 
     def _queue_again(self, request: LinkRequest, *, is_first: bool) -> None:
         """Queues a request that was certainly not executed, unless nobody needs it any more."""
+        for position, record in request.unanswered_records():
+            record.note_unsent(request.commands[position])
         if not request.is_put_back:
             self._calls.background.pop(request, None)  # the request has not popped anything
         if self._calls.is_wanted(request):

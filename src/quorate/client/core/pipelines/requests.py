@@ -2,13 +2,13 @@
 
 import enum
 from collections.abc import Callable, Generator
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from mypy_extensions import i64
 
 from quorate.client.core.engine.deadlines import DeadlineHeap
 from quorate.client.core.engine.interface import CallOutcome, Ticket
-from quorate.client.core.engine.route import Profile
+from quorate.client.core.engine.route import BatchSession, Profile
 from quorate.client.core.errors import is_error
 from quorate.client.core.pipelines.stages import MOVE_BITS, LinkStage
 from quorate.protocol.command_kinds import NODE_COMMANDS
@@ -41,6 +41,23 @@ class Repeat(enum.Enum):
 
 FREELY: Final = Repeat.FREELY  # an enum's attributes are slow
 IN_SESSION: Final = Repeat.IN_SESSION
+
+
+class TakeRecord(Protocol):
+    """Follows a pop, and then its put-back, so that another process could finish them.
+
+    The link calls `note_sent` before it sends, and `note_reply` before the session is used again.
+    """
+
+    def note_sent(self, command: Words, session: BatchSession, seq: int, now: int) -> None: ...
+
+    def note_unsent(self, command: Words) -> None:
+        """Notes that the command has certainly not been executed."""
+
+    def note_reply(self, reply: Any, now: int) -> None: ...
+
+    def close(self) -> None:
+        """Notes that nothing is left to do."""
 
 
 class LinkRequest:
@@ -96,6 +113,8 @@ class LinkRequest:
         """Selects the commands whose replies are needed to recover what they have taken. If a write
         with `reply_room` is abandoned, the link may drop all other replies.
         """
+        self.records: dict[int, TakeRecord] | None = None
+        """The records of its pops or its put-back, by position in `commands`."""
 
         # The link maintains the remaining fields.
         self.stage: i64 = LinkStage.IDLE
@@ -125,6 +144,21 @@ class LinkRequest:
         is_legal = self.stage < LinkStage.ANSWERED and MOVE_BITS >> 9 * self.stage + stage & 1 == 1
         assert is_legal, "this stage cannot follow the present one"
         self.stage = stage
+
+    def close_record(self, position: int) -> None:
+        if self.records is not None and position in self.records:
+            self.records[position].close()
+
+    def unanswered_records(self) -> list[tuple[int, TakeRecord]]:
+        answered = len(self.replies)
+        return [each for each in (self.records or {}).items() if each[0] >= answered]
+
+    def put_back_with(self, undo: Words, position: int) -> "LinkRequest":
+        """Returns the write that reverses one of its commands, and continues that one's record."""
+        write = LinkRequest([undo], IN_SESSION, self.profile, None, self.generation)
+        if self.records is not None:
+            write.records, write.is_alone = {0: self.records[position]}, self.is_alone
+        return write
 
     def shows_service(self, last_reply: object) -> bool:
         """Whether a partitioned node would have been unable to give this reply."""

@@ -1,0 +1,205 @@
+"""Finishes the takes in the `journal` of a proxy that has died on this machine.
+
+The cluster cannot know that a proxy has died, since a partition looks the same. The next proxy can:
+only its owner's death unlocks a journal. Recovery continues in that journal, so it may be killed
+too.
+
+If a command may have been executed, its session knows. Recovery sends a harmless read under the
+command's sequence number. If that succeeds, the command is *fenced*: it was not executed, and never
+will be. After `MISMATCH`, resending the command returns its stored reply. `undelivered` then puts
+back what was taken.
+
+Only a session's user can do this, and the journal has no passwords. So a record waits for a client
+of its user. Meanwhile the journal stays unlocked, because another proxy may serve that user, or the
+record's cluster.
+"""
+
+from collections.abc import Generator
+from functools import partial
+from typing import Any
+
+from quorate.client.core.engine.interface import DriverCall
+from quorate.client.core.engine.route import Profile
+from quorate.client.core.errors import AuthenticationError, Meaning, meaning_of
+from quorate.client.core.pipelines.errors import NoRouteError
+from quorate.client.core.pipelines.replies import RawParser, RawReply, elements_of
+from quorate.client.core.pipelines.requests import FREELY, IN_SESSION, LinkRequest, Words
+from quorate.protocol.replies import ErrorReply
+from quorate.proxy.core.counters import ProxyCounters
+from quorate.proxy.core.journal import Journal, JournalDirectory, Record, cluster_of
+from quorate.proxy.core.links import ProxyHost, ProxyLinks, user_of
+from quorate.proxy.core.undelivered import Undelivered, keys_to_guard
+
+SEARCH_INTERVAL_US = 1_000_000
+MAX_AGE_US = 30 * 60 * 1_000_000
+"""An older record is given up, because its application has probably dealt with the loss."""
+_FENCE = [b"LLEN", b"quorate:fence"]
+"""A node that rejects this command still uses up its sequence number."""
+_RETRY_US = 250_000
+_TRANSIENT = {Meaning.TRY_ELSEWHERE, Meaning.TRY_LATER, Meaning.UNKNOWN}
+
+_Steps = Generator[LinkRequest, Any, None]
+
+
+class Recovery:
+    """Looks for the journals of dead proxies, from its creation until `stop`."""
+
+    def __init__(
+        self,
+        host: ProxyHost,
+        links: ProxyLinks,
+        undelivered: Undelivered,
+        counters: ProxyCounters,
+        directory: JournalDirectory | None,
+    ) -> None:
+        self._host, self._links, self._undelivered = host, links, undelivered
+        self._counters, self._directory = counters, directory
+        self._logins = {b"default": Profile()}  # by user
+        self._held: dict[Journal, list[Record]] = {}
+        self._started: set[Record] = set()
+        host.call_later(0, self._search_regularly)
+
+    def note_login(self, profile: Profile) -> None:
+        """Starts to recover a user's takes, before its client can use their keys."""
+        user = user_of(profile)
+        earlier, self._logins[user] = self._logins.get(user), profile
+        if earlier is None or earlier.login != profile.login:
+            self._search()
+
+    def stop(self) -> None:
+        self._directory = None
+
+    def _search_regularly(self) -> None:
+        self._search()
+        if self._directory is not None:
+            self._host.call_later(SEARCH_INTERVAL_US, self._search_regularly)
+
+    def _search(self) -> None:
+        if (directory := self._directory) is None:
+            return
+        for file in directory.take_orphans():
+            journal = Journal(directory, self._links.route.pin, self._counters)
+            records = journal.load(file)
+            if file.is_original:
+                self._held[journal] = records
+            else:
+                self._give_up(len(records), "its journal is a copy, or the machine has restarted")
+                file.close(keep=False)
+        for journal, records in list(self._held.items()):
+            self._start([each for each in records if each.block and each not in self._started])
+            if not any(each.block and each in self._started for each in records):
+                self._started.difference_update(self._held.pop(journal))
+                journal.close()
+
+    def _start(self, records: list[Record]) -> None:
+        cluster, by_user = cluster_of(self._links.route.pin), dict[bytes, list[Record]]()
+        for record in records:
+            if self._host.now() - record.written_at > MAX_AGE_US:
+                record.close()
+                self._give_up(1, "no proxy has served its user and cluster for 30 minutes")
+            elif record.user in self._logins and cluster in {None, record.cluster}:
+                by_user.setdefault(record.user, []).append(record)
+        for user, own in by_user.items():
+            self._started.update(own)
+            keys = keys_to_guard([each.command for each in own])
+            self._undelivered.begin(keys)
+            self._advance(self._recover(self._logins[user], own, keys), None)
+
+    def _give_up(self, count: int, why: object) -> None:
+        if count:
+            self._counters.unrecovered_takes += count
+            self._host.warn(f"an earlier proxy may have lost a popped element: {why}")
+
+    # ------------------------------------------------------------------ one user's records
+
+    def _advance(self, steps: _Steps, result: object) -> None:
+        try:
+            request = steps.send(result)
+        except StopIteration:
+            return
+        self._submit(steps, request)
+
+    def _submit(self, steps: _Steps, request: LinkRequest) -> None:
+        def ended(result: Any) -> None:  # noqa: ANN401 - replies or an exception
+            value = None if isinstance(result, Exception) else result[0].value
+            if isinstance(value, ErrorReply) and meaning_of(value.code) in _TRANSIENT:
+                self._host.call_later(_RETRY_US, partial(self._submit, steps, request))
+            else:
+                self._advance(steps, result)
+
+        self._links.for_data.get(request.profile).submit(DriverCall(request, None, ended))
+
+    def _recover(self, login: Profile, records: list[Record], keys: list[bytes]) -> _Steps:
+        """If a request fails, as after a change of the password, the records wait again."""
+        probe = LinkRequest([[b"DBSIZE"]], FREELY, login)  # identifies the cluster
+        result, pin = (yield probe), self._links.route.pin
+        is_rejected = type(result) is NoRouteError and type(result.refusal) is AuthenticationError
+        if is_rejected and self._logins.get(user_of(login)) is login:
+            del self._logins[user_of(login)]
+        is_usable = not isinstance(result, Exception) and probe.generation == pin.generation
+        own = [each for each in records if is_usable and each.cluster == cluster_of(pin)]
+        # A sequence number frees the replies to all lower numbers.
+        sent = [each for each in own if each.place]
+        fenced: set[tuple[bytes, int]] = set()
+        for record in sorted(sent, key=lambda each: each.place or ()):
+            if not (yield from self._resolve(record, login, probe.generation, fenced)):
+                break
+        resolved = [each for each in own if each.block and not each.place]
+        self._started.difference_update(set(records).difference(resolved))
+        for record in reversed(resolved):
+            self._put_back(record, login, probe.generation)
+        self._undelivered.settle(keys)
+
+    def _resolve(
+        self, record: Record, login: Profile, generation: int | None, fenced: set[tuple[bytes, int]]
+    ) -> Generator[LinkRequest, Any, bool]:
+        """Records the outcome of a command that was sent. Returns False if a request has failed."""
+        assert record.place is not None
+        session, token, seq, end = record.place
+
+        def batch(command: Words, times: int) -> LinkRequest:
+            words = [b"QUORATE.BATCH", session, token, b"%d" % seq]
+            words += [b"%d" % len(command), *command] * times
+            return LinkRequest([words], FREELY, _profile_of(record, login), None, generation)
+
+        # The rest of the batch is fenced too, or a late copy could execute it without its start.
+        result = yield batch(_FENCE, 1 if (session, end) in fenced else end - seq)
+        fenced.add((session, end))
+        if was_executed := _error_code(result) == "MISMATCH":
+            result = yield batch(record.command, 1)
+        code, now = _error_code(result), self._host.now()
+        if isinstance(result, Exception) or code == "NOAUTH":
+            return False
+        if was_executed and code is None:
+            reply: RawReply = elements_of(result[0])[1]
+            was_take = not record.has_taken
+            record.note_reply(reply, now)
+            record.reply = reply.data if was_take else b""
+        elif code in {None, "STALE"}:  # a session continues only after its replies are recorded
+            record.note_unsent(record.command)
+        else:
+            record.close()
+            self._give_up(1, result[0].value)
+        return True
+
+    def _put_back(self, record: Record, login: Profile, generation: int | None) -> None:
+        profile = _profile_of(record, login)
+        request = LinkRequest([record.command], IN_SESSION, profile, None, generation)
+        # If two journals shared a batch, recovering one could free the other one's replies.
+        request.records, request.is_alone = {0: record}, True
+        self._counters.recovered_takes += 1
+        if record.reply:
+            request.has_pops, request.replies = True, RawParser().receive(record.reply)
+            self._undelivered.put_back(request)
+        else:
+            request.is_put_back = True
+            self._undelivered.undo(request)
+
+
+def _profile_of(record: Record, login: Profile) -> Profile:
+    return login._replace(database=record.database, protocol=record.protocol)
+
+
+def _error_code(result: Any) -> str | None:  # noqa: ANN401 - replies or an exception
+    value = None if isinstance(result, Exception) else result[0].value
+    return value.code if isinstance(value, ErrorReply) else None

@@ -1,0 +1,223 @@
+"""What a killed proxy has taken, but not delivered, is put back by the next proxy."""
+
+import random
+import shutil
+
+import pytest
+from tests.proxy.rig import Proxied, Rig
+
+from quorate.client.core.engine.cluster_pin import ClusterPin
+from quorate.client.core.engine.route import KnownCluster, Route
+from quorate.proxy.core.proxy import RedisProxy
+from quorate.proxy.core.recovery import MAX_AGE_US
+from quorate.proxy.core.settings import ProxySettings
+from quorate.proxy.journal_files import JournalFiles
+from quorate.simulator.client_drivers import SimulatedClientLinks
+from quorate.simulator.machines.process import ClientProcess
+from quorate.simulator.machines.scheduler import ServerClock
+from quorate.verification.swarm.workloads.proxy_host import SimulatedProxyHost
+
+READ = "XREADGROUP GROUP g c {} STREAMS s >"
+STREAM = "XGROUP CREATE s g 0 MKSTREAM; XADD s 1-0 f v; XADD s 2-0 f v"
+
+
+class Mortal:
+    """A proxy with real journal files, in virtual time. It stands in for the `Rig` of a client."""
+
+    def __init__(self, rig, directory, *, ahead_us=0):
+        self.scheduler, self.until = rig.scheduler, rig.until
+        clock = ServerClock(rig.scheduler, start=rig.scheduler.now + ahead_us)
+        self._process = process = ClientProcess(rig.scheduler, clock, rig.cluster.dial)
+        rng = random.Random(rig.scheduler.now)
+        route = Route(KnownCluster(tuple(rig.cluster.addresses)), ClusterPin())
+        links = SimulatedClientLinks(route, dial=process.dial, timers=process, rng=rng)
+        links.mishaps = 0
+        self.host = SimulatedProxyHost(links, process)
+        self._files, self._locked = JournalFiles(directory, self.host.warn), []
+        self.proxy = RedisProxy(self.host, route, rng, ProxySettings(), self)
+        rig.run(0)
+
+    def create(self):
+        file = self._files.create()
+        return file and _Locked(file, self._locked)
+
+    def take_orphans(self):
+        return [_Locked(file, self._locked) for file in self._files.take_orphans()]
+
+    def kill(self):
+        self._process.kill()
+        for file in list(self._locked):
+            file.close(keep=True)
+
+    def call(self, script):
+        return Proxied(self).call(script)
+
+    def counts(self):
+        names = "recovered", "unrecovered", "unjournaled"
+        return [Rig.metric(self, f"{name}_takes_total") for name in names]
+
+
+class _Locked:
+    def __init__(self, file, locked):
+        self._file, self._locked = file, locked
+        locked.append(self)
+
+    def __getattr__(self, name):
+        return getattr(self._file, name)
+
+    def close(self, *, keep):
+        self._locked.remove(self)
+        self._file.close(keep=keep)
+
+
+@pytest.fixture
+def rig():
+    return Rig()
+
+
+@pytest.fixture
+def start(rig, tmp_path):
+    started = []
+
+    def start(**options):
+        started.append(Mortal(rig, tmp_path / "journals", **options))
+        return started[-1]
+
+    yield start
+    for each in started:
+        each.kill()
+
+
+def take_and_die(rig, proxy, take, before="PING"):
+    """Kills the proxy when the node has executed the take, before the reply arrives."""
+    client, state = Proxied(proxy), rig.leader.node.state
+    client.call(f"{before}; SET warm 1")
+    applied = state.last_applied
+    client.begin(take)
+    rig.until(lambda: state.last_applied > applied, 0.000_01)
+    proxy.kill()
+
+
+@pytest.mark.parametrize(
+    "take",
+    [
+        "BRPOP l 0",
+        "LPOP l 2",
+        "RPOP l; INCR n; RPOP l; RPOP none",
+        "BLMOVE l m LEFT RIGHT 0",
+        "RPOPLPUSH l m",
+        "ZPOPMIN z",
+    ],
+)
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_take_is_recovered_once_whenever_its_proxy_and_the_next_are_killed(
+    rig, start, tmp_path, take, protocol
+):
+    """The client never reads, so no reply counts as delivered."""
+    checker, recovered = rig.connect(), 0
+    checker.call("SELECT 3; RPUSH l a b c; ZADD z 1.5 a")
+    for step in range(12):
+        client = Proxied(first := start())
+        client.call(f"HELLO {protocol}; SELECT 3; SET warm 1")
+        client.begin(take)
+        rig.run(0.000_01 * 2**step)
+        first.kill()
+        second = start()
+        rig.run(0.000_02 * 1.7 ** (step * 5 % 12))
+        second.kill()
+        third = start()
+        rig.run(1.1)
+        third.kill()
+        recovered += second.counts()[0] + third.counts()[0]
+        found = checker.call("LRANGE l 0 -1; LLEN m; ZSCORE z a")
+        assert found == [[b"a", b"b", b"c"], 0, b"1.5"]
+        assert not list(tmp_path.glob("journals/*"))
+    assert recovered
+
+
+def test_take_that_was_delivered_or_put_back_is_not_recovered(rig, start):
+    first = start()
+    assert first.call("RPUSH l a b c d; LPOP l; BLPOP l 0") == [4, b"a", [b"l", b"b"]]
+    Proxied(first).begin("CLIENT REPLY OFF; LPOP l")
+    rig.run(0.1)
+    leaver = Proxied(first)
+    leaver.begin("LPOP l")
+    leaver.leave()
+    rig.run(0.1)
+    first.kill()
+    second = start()
+    rig.run(1)
+    assert second.call("LRANGE l 0 -1") == [[b"d"]]
+    assert second.counts() == [0, 0, 0]
+
+
+def test_journal_of_a_live_proxy_is_left_alone_even_if_it_is_copied(rig, start, tmp_path):
+    client = Proxied(start())
+    client.begin("RPUSH l a; LPOP l")
+    rig.run(0.1)
+    (journal,) = tmp_path.glob("journals/*")
+    shutil.copy2(journal, journal.with_stem("copy"))
+    second = start()
+    rig.run(2)
+    assert second.call("LLEN l") == [0]
+    assert second.counts() == [0, 1, 0]
+    assert list(tmp_path.glob("journals/*")) == [journal]
+
+
+def test_move_is_undone_before_any_client_sees_its_destination(rig, start):
+    take_and_die(rig, start(), "LMOVE l m LEFT LEFT", "RPUSH l a")
+    assert start().call("LLEN m; LLEN l") == [0, 1]
+
+
+def test_stream_entries_stay_in_the_journal_until_they_are_redelivered(rig, start):
+    take_and_die(rig, start(), READ.format(""), STREAM)
+    for expected in b"1-0", b"2-0", None:
+        proxy = start()
+        (reply,) = proxy.call(READ.format("COUNT 1"))
+        assert (reply and reply[0][1][0][0]) == expected
+        proxy.kill()
+
+
+def test_take_waits_for_a_client_of_its_user(rig, start, tmp_path):
+    admin = rig.connect()
+    admin.call("RPUSH l a; ACL SETUSER u on >secret ~l ~warm +set +rpop +rpush")
+    take_and_die(rig, start(), "RPOP l", "AUTH u secret")
+    assert not any(b"secret" in each.read_bytes() for each in tmp_path.glob("journals/*"))
+    bystander, second = start(), start()
+    rig.run(2.5)
+    assert bystander.call("LLEN l") == [0]
+    second.call("AUTH u secret")
+    rig.run(0.1)
+    assert admin.call("LLEN l") == [1]
+
+
+def test_take_of_the_default_user_waits_for_its_password(rig, start):
+    admin = rig.connect()
+    admin.call("RPUSH l a; ACL SETUSER default >secret; AUTH secret")
+    take_and_die(rig, start(), "RPOP l", "AUTH secret")
+    second = start()
+    rig.run(2.5)
+    second.call("AUTH secret")
+    rig.run(0.1)
+    assert admin.call("LLEN l") == [1]
+
+
+def test_old_take_is_counted_and_deleted(rig, start, tmp_path):
+    take_and_die(rig, start(), "RPOP l", "RPUSH l a")
+    assert start(ahead_us=MAX_AGE_US + 1).counts() == [0, 1, 0]
+    assert not list(tmp_path.glob("journals/*"))
+
+
+@pytest.mark.parametrize("flaw", ["symbolic link", "open to others"])
+def test_directory_that_others_may_control_is_not_used(rig, start, tmp_path, flaw):
+    take_and_die(rig, start(), "RPOP l", "RPUSH l a b")
+    directory = tmp_path / "journals"
+    if flaw == "symbolic link":
+        directory.symlink_to(directory.rename(tmp_path / "elsewhere"))
+    else:
+        directory.chmod(0o777)
+    second = start()
+    rig.run(1)
+    assert second.call("RPOP l") + second.call("RPOP l") == [b"a", None]
+    assert second.counts() == [0, 0, 2]
+    assert len(second.host.warnings) == len(list(directory.iterdir())) == 1
