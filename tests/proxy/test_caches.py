@@ -168,6 +168,15 @@ def test_held_pop_is_put_back(is_killed):
     assert writer.rig.connect().call("SELECT 1; LRANGE jobs 0 -1")[1] == [b"a", b"b"]
 
 
+@pytest.mark.long
+def test_pop_that_is_held_until_its_library_has_stopped_listening_is_put_back():
+    writer, _ = writer_behind_frozen_cache()
+    writer.call("CLIENT SETINFO LIB-NAME GlidePy")
+    assert writer.call("LPOP jobs") == ["UNKNOWN"]
+    writer.rig.run(3)
+    assert writer.call("LRANGE jobs 0 -1") == [[b"a", b"b"]]
+
+
 @pytest.mark.parametrize(
     "read", ["EVAL \"return redis.call('GET', KEYS[1])\" 1 k", "MULTI; INCR n; GET k; EXEC"]
 )
