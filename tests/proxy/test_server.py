@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,7 @@ from tests.support.eventually import eventually
 from tests.support.running import QUORATE, quorate
 from tests.support.steady import real_timeouts
 
+from quorate.proxy.core.client import TIMED_OUT_AFTER_US
 from quorate.runtime.net.local_ports import free_ports
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
 from quorate.wire.resp_client import encode_command
@@ -302,3 +304,21 @@ def test_replies_on_their_way_from_a_node_count_as_buffers(start_cluster):
                     client.socket.recv(1)
             assert peak_bytes(process) - before < 48 * MIB
         assert writer.call("PING") == b"PONG"
+
+
+@pytest.mark.fresh_processes
+def test_reply_that_crosses_a_timeout_is_not_taken_as_read(start_cluster):
+    """The proxy sees the node's reply first, and only then that its client has closed."""
+    cluster = start_cluster(nodes=1)
+    with proxy_for(cluster) as (process, connect), cluster.connect(1) as direct:
+        client = connect()
+        client.call("SET", "n", 0)
+        with cluster.paused(1):
+            client.send(b"INCR n\r\n")
+            time.sleep(1.5 * TIMED_OUT_AFTER_US / 1e6)
+            process.send_signal(signal.SIGSTOP)
+        eventually(lambda: direct.call("GET", "n") == b"1", "the write is executed")
+        client.socket.close()
+        process.send_signal(signal.SIGCONT)
+        connect().call("INCR", "n")
+        assert direct.call("GET", "n") == b"1"

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import socket
 from collections import deque
 from collections.abc import Callable
 from typing import Final, cast
@@ -53,7 +54,11 @@ class ProxySocket(asyncio.Protocol):
 
     def eof_received(self) -> bool:
         self._has_input_ended = True
-        self._client.input_ended()
+        own = self._transport.get_extra_info("socket")
+        if own.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):  # a reply has met a closed socket
+            self._client.disconnected()
+        else:
+            self._client.input_ended()
         return not self._is_finished
 
     def resume_writing(self) -> None:

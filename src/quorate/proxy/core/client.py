@@ -378,12 +378,14 @@ class ProxyClient:
         if self.phase in {_LEFT, _ENDED}:
             return
         self._enter(_LEFT)
+        # A client that closes without reading its replies resets the connection.
+        is_unread = self.output.unsent_bytes > 0 or not self.output.is_connected
         self._recover_held_takes()
         self.links.limit_outages(LEFT_OUTAGE_US, request := self.execution.request)
         is_waiting = not self.execution.is_idle
         if self.execution.is_blocked or (is_waiting and self._waited_us >= TIMED_OUT_AFTER_US):
             self.end()
-        if is_waiting:
+        if is_waiting or is_unread:
             self._expect_resend(request)
         self._execute()
         self._limit_wait_after_leaving()
@@ -396,8 +398,6 @@ class ProxyClient:
             self._put_back(self.output.withdraw())
 
     def disconnected(self) -> None:
-        if self.is_open and self.execution.is_idle:  # a reset: the last reply was not read
-            self._expect_resend(None)
         self.output.note_disconnect()
         self.input_ended()
         self._execute()
