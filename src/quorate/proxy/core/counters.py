@@ -23,6 +23,13 @@ class ProxyCounters:
         if reply in {WRITE_OVERLOADED, READ_OVERLOADED}:
             self.overload_rejections += times
 
+    def count_takes(
+        self, *, recovered: int = 0, unrecovered: int = 0, unjournaled: int = 0
+    ) -> None:
+        self.recovered_takes += recovered
+        self.unrecovered_takes += unrecovered
+        self.unjournaled_takes += unjournaled
+
     def count_closed(self, reason: str) -> None:
         self.closed[reason] += 1
 

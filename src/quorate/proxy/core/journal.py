@@ -70,6 +70,7 @@ class JournalDirectory(Protocol):
 Place = tuple[bytes, bytes, int, int]
 """A session, its token, a command's sequence number, and the first number after its batch."""
 ClusterName = tuple[str, str]
+_Block = tuple[int, int]  # its offset and size
 _Entry = tuple[int, bytes, int, int, Words, bool, Place | None, ClusterName | None, int, bytes]
 """A record in the file. A change needs a new version in the header of `journal_files`."""
 
@@ -105,23 +106,23 @@ class Record:
         self.written_at = 0
         self.reply = b""
         """Set only in a recovery, or a slow client's replies would be in memory twice."""
-        self.block: tuple[int, int] | None = None
-        """The offset and size of its block in the file; None unless it is open."""
+        self.block: _Block | None = None
+        """None unless the record is open."""
+        self._is_inherited = False
 
-    def encode(self, reply: bytes) -> bytes:
-        take = self.number, self.user, self.database, self.protocol, self.command
-        return _encoder.encode(
-            (*take, self.has_taken, self.place, self.cluster, self.written_at, reply)
-        )
+    def load(self, entry: _Entry, block: _Block) -> None:
+        self.has_taken, self.place, self.cluster = entry[5], entry[6], entry[7]
+        self.written_at, self.reply, self.block = entry[8], entry[9], block
+        self._is_inherited = True
 
     def note_sent(self, command: Words, session: BatchSession, seq: int, now: int) -> None:
         self.command, self.place = command, (session.id, session.token, seq, session.next_seq)
-        self._journal.write(self, b"", now)
+        self._write(b"", now)
 
     def note_unsent(self, command: Words) -> None:
         if self.has_taken:
             self.command, self.place = command, None
-            self._journal.write(self, b"", self.written_at)
+            self._write(b"", self.written_at)
         else:
             self.close()
 
@@ -133,10 +134,34 @@ class Record:
             self.close()
         else:
             self.has_taken, self.place = True, None
-            self._journal.write(self, reply.data, now)
+            self._write(reply.data, now)
+
+    def _write(self, reply: bytes, now: int) -> None:
+        """Replaces its entry in the file. Without room, the take proceeds unrecorded."""
+        journal, self.reply = self._journal, reply if self._is_inherited else b""
+        self.cluster, self.written_at = cluster_of(journal.pin), now
+        entry = (
+            self.number,
+            self.user,
+            self.database,
+            self.protocol,
+            self.command,
+            self.has_taken,
+            self.place,
+            self.cluster,
+            now,
+            reply,
+        )
+        block = journal.add(_encoder.encode(entry))
+        if block is None and (self.block is not None or not self.has_taken):  # only once
+            journal.counters.count_takes(unjournaled=1)
+        self.close()
+        self.block = block
 
     def close(self) -> None:
-        self._journal.erase(self)
+        if self.block is not None:
+            self._journal.erase(self.block)
+            self.block = None
 
 
 class Journal:
@@ -146,10 +171,10 @@ class Journal:
         self, directory: JournalDirectory, pin: ClusterPin, counters: ProxyCounters
     ) -> None:
         self.open_records = 0
-        self._directory, self._pin, self._counters = directory, pin, counters
+        self._directory, self.pin, self.counters = directory, pin, counters
         self._file: JournalFile | None = None  # created for the first entry
         self._size = self._end = 0  # of the file, and of its blocks
-        self._free: defaultdict[int, list[tuple[int, int]]] = defaultdict(list)  # by size
+        self._free: defaultdict[int, list[_Block]] = defaultdict(list)  # by size
         self._last_number = 0
 
     def new_record(self, command: Words, user: bytes, database: int, protocol: int) -> Record:
@@ -160,53 +185,39 @@ class Journal:
         """Continues in a dead proxy's file. Returns its open records, oldest first."""
         data, records = file.read(), dict[int, Record]()
         self._file, self._size = file, len(data)
-        while (
-            self._end < len(data) and _HEADER_BYTES < 1 << data[self._end] <= len(data) - self._end
-        ):
-            block = self._end, 1 << data[self._end]
-            self._end += block[1]
-            if (record := self._decode(data, block)) is None:
-                self._free[block[1]].append(block)
+        while self._end < len(data):
+            offset, size = self._end, 1 << data[self._end]
+            if not _HEADER_BYTES < size <= len(data) - offset:
+                break
+            self._end += size
+            checksum, length = _HEADER.unpack_from(data, offset + 1)
+            begin = offset + 1 + _HEADER_BYTES
+            if not 0 < length < size or zlib.crc32(data[begin : begin + length]) != checksum:
+                self._free[size].append((offset, size))
                 continue
-            if file.is_original and record.number in records:
-                records[record.number].close()
-            records[record.number] = record
+            entry: _Entry = _decoder.decode(data[begin : begin + length])
+            if file.is_original and entry[0] in records:
+                records[entry[0]].close()
+            records[entry[0]] = Record(self, entry[0], entry[1], entry[2], entry[3], entry[4])
+            records[entry[0]].load(entry, (offset, size))
             self.open_records += 1
         return [records[number] for number in sorted(records)]
 
-    def _decode(self, data: bytes, block: tuple[int, int]) -> Record | None:
-        checksum, length = _HEADER.unpack_from(data, block[0] + 1)
-        begin = block[0] + 1 + _HEADER_BYTES
-        if not 0 < length < block[1] or zlib.crc32(data[begin : begin + length]) != checksum:
-            return None
-        entry: _Entry = _decoder.decode(data[begin : begin + length])
-        record = Record(self, entry[0], entry[1], entry[2], entry[3], entry[4])
-        record.has_taken, record.place, record.cluster, record.written_at, record.reply = entry[5:]
-        record.block = block
-        return record
-
-    def write(self, record: Record, reply: bytes, now: int) -> None:
-        """Replaces a record's entry in the file. Without room, the take proceeds unrecorded."""
-        record.cluster, record.written_at, record.reply = cluster_of(self._pin), now, b""
-        data = record.encode(reply)
-        block = self._allocate(1 << (_HEADER_BYTES + len(data)).bit_length())
+    def add(self, entry: bytes) -> _Block | None:
+        """Writes an entry into a free block. Returns None if there is no room."""
+        block = self._allocate(1 << (_HEADER_BYTES + len(entry)).bit_length())
         if block is not None and self._file is not None:
-            self._file.write(block[0] + 1, _HEADER.pack(zlib.crc32(data), len(data)) + data)
+            self._file.write(block[0] + 1, _HEADER.pack(zlib.crc32(entry), len(entry)) + entry)
             self.open_records += 1
-        elif record.block is not None or not record.has_taken:  # else it was counted already
-            self._counters.unjournaled_takes += 1
-        self.erase(record)
-        record.block = block
+        return block
 
-    def erase(self, record: Record) -> None:
-        block, record.block = record.block, None
-        if block is not None and self._file is not None:
-            offset, size = block
-            self._file.write(offset + 1, bytes(size - 1))
-            self._free[size].append(block)
-            self.open_records -= 1
+    def erase(self, block: _Block) -> None:
+        assert self._file is not None
+        self._file.write(block[0] + 1, bytes(block[1] - 1))
+        self._free[block[1]].append(block)
+        self.open_records -= 1
 
-    def _allocate(self, size: int) -> tuple[int, int] | None:
+    def _allocate(self, size: int) -> _Block | None:
         if free := self._free[size]:
             return free.pop()
         file = self._file = self._file or self._directory.create()

@@ -22,7 +22,7 @@ from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.errors import AuthenticationError, Meaning, meaning_of
 from quorate.client.core.pipelines.errors import NoRouteError
-from quorate.client.core.pipelines.replies import RawParser, RawReply, elements_of
+from quorate.client.core.pipelines.replies import RawParser, elements_of
 from quorate.client.core.pipelines.requests import FREELY, IN_SESSION, LinkRequest, Words
 from quorate.protocol.replies import ErrorReply
 from quorate.proxy.core.counters import ProxyCounters
@@ -107,7 +107,7 @@ class Recovery:
 
     def _give_up(self, count: int, why: object) -> None:
         if count:
-            self._counters.unrecovered_takes += count
+            self._counters.count_takes(unrecovered=count)
             self._host.warn(f"an earlier proxy may have lost a popped element: {why}")
 
     # ------------------------------------------------------------------ one user's records
@@ -171,10 +171,7 @@ class Recovery:
         if isinstance(result, Exception) or code == "NOAUTH":
             return False
         if was_executed and code is None:
-            reply: RawReply = elements_of(result[0])[1]
-            was_take = not record.has_taken
-            record.note_reply(reply, now)
-            record.reply = reply.data if was_take else b""
+            record.note_reply(elements_of(result[0])[1], now)
         elif code in {None, "STALE"}:  # a session continues only after its replies are recorded
             record.note_unsent(record.command)
         else:
@@ -187,7 +184,7 @@ class Recovery:
         request = LinkRequest([record.command], IN_SESSION, profile, None, generation)
         # If two journals shared a batch, recovering one could free the other one's replies.
         request.records, request.is_alone = {0: record}, True
-        self._counters.recovered_takes += 1
+        self._counters.count_takes(recovered=1)
         if record.reply:
             request.has_pops, request.replies = True, RawParser().receive(record.reply)
             self._undelivered.put_back(request)

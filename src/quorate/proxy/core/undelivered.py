@@ -29,7 +29,7 @@ from quorate.client.core.engine.route import Profile
 from quorate.client.core.errors import is_error
 from quorate.client.core.pipelines.link import CommandLink, put_back_on
 from quorate.client.core.pipelines.replies import RawReply, value_of
-from quorate.client.core.pipelines.requests import LinkRequest, Repeat, Words
+from quorate.client.core.pipelines.requests import IN_SESSION, LinkRequest, Repeat, Words
 from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.pipelines.waiting import STREAM_OPTIONS
 from quorate.client.core.pops import ATTEMPT, POPS
@@ -181,7 +181,7 @@ class Undelivered:
     def track(self, request: LinkRequest) -> None:
         """Marks a request that contains takes, and gives each take a record."""
         request.has_pops, profile = True, request.profile
-        if (journal := self._journal) is not None:
+        if (journal := self._journal) is not None and request.repeat is IN_SESSION:
             user, is_single = user_of(profile), len(request.commands) == 1
             request.records = {
                 position: journal.new_record(command, user, profile.database, profile.protocol)

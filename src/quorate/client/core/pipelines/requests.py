@@ -156,7 +156,7 @@ class LinkRequest:
     def put_back_with(self, undo: Words, position: int) -> "LinkRequest":
         """Returns the write that reverses one of its commands, and continues that one's record."""
         write = LinkRequest([undo], IN_SESSION, self.profile, None, self.generation)
-        if self.records is not None:
+        if self.records is not None and position in self.records:
             write.records, write.is_alone = {0: self.records[position]}, self.is_alone
         return write
 
