@@ -31,6 +31,8 @@ def lose_and_replace_a_node(machines, nodes, proxy):
     refusal, *replies = ask_proxy(proxy, "INCR before", login, "INCR before")
     assert refusal.startswith("-NOAUTH")
     assert replies == ["+OK", ":2"]
+    assert ask_proxy(proxy, login, "RPOP jobs") == ["+OK", "$-1"]
+    assert list(proxy.host.directory.rglob("*.journal"))
     nodes[1].kill()
     nodes[1].wait()
     shutil.rmtree(second.data_dir)
