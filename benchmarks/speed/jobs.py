@@ -25,7 +25,7 @@ running or acknowledging it. Any other second run is a *duplicate*.
 
 **Proxy kills.** With `--kill-proxies`, which needs curl, each worker has its own proxy. Each round
 sends SIGKILL to ten proxies of busy workers, after delays drawn from `--seed`, and replaces them.
-No worker is killed, but RQ's exit by themselves. The producer's proxy stays alive, and gets batches
+No worker is killed, but some exit by themselves. The producer's proxy stays alive, and gets batches
 of `--jobs` until the last kill. A job that has left its queue and never ran is *lost* if no worker
 received it. Otherwise it was *dropped* by a worker whose next command failed. Jobs that the library
 itself *redelivered* do not count as duplicates. *Recovered* and *unrecovered* are the proxies' own
