@@ -88,7 +88,8 @@ class ProxySocket(asyncio.Protocol):
             return
         if not self.unsent_bytes():
             try:  # noqa: SIM105 - `suppress` is slow
-                data = data[os.write(self._descriptor, data) :]
+                written = os.write(self._descriptor, data)
+                data = data[written:]
             except OSError:  # the transport waits for room, or reports the error
                 pass
         if data:
