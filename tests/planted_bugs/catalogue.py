@@ -122,6 +122,13 @@ def simulate_proxy(seed):
     World(RunOptions(seed=seed, seconds=3, tempo=3, proxy=True)).run()
 
 
+def simulate_takes(seed):
+    """Runs only the proxy's workers, so that more kills fit into the same CPU time."""
+    options = partial(RunOptions, seed=seed, seconds=8, tempo=3, proxy=True)
+    others = set(World(options()).clients) - {"proxied-1", "proxied-3", "library worker"}
+    World(options(without=tuple(sorted(others)))).run()
+
+
 def simulate_slices(seed):
     World(draw_options(seed, seconds=6, upgrade=True, tempo=3, slices=True)).run()
 
@@ -275,13 +282,19 @@ REDIS = {
 
 PROXY = {
     proxy_plants.write_sent_again_at_its_timeout: TWICE,
-    proxy_plants.pop_of_a_client_that_left_is_dropped: "are lost behind the proxy",
     proxy_plants.each_reply_restarts_the_timeout_of_go_redis: "by go-redis is stored",
     proxy_plants.subscriber_is_closed_before_its_writes_are_answered: "by ioredis is stored",
     proxy_plants.invalidation_overtakes_its_value: "a cache behind the proxy is stale",
     proxy_plants.backpressure_stalls_a_client_that_resends: "by redis-py is stored",
+}
+
+TAKES = {
+    proxy_plants.pop_of_a_client_that_left_is_dropped: "are lost behind the proxy",
     proxy_plants.undelivered_move_is_not_undone: "were moved, but never received",
     proxy_plants.undelivered_entries_are_forgotten: "are pending, but were never received",
+    proxy_plants.recovery_skips_the_fence: "are lost behind the proxy",
+    proxy_plants.put_back_is_resent_under_a_new_number: "times in the proxy's queue",
+    proxy_plants.living_proxy_is_recovered: "times in the proxy's queue",
 }
 
 NOT_SERIALIZABLE = "came before the next|have replaced"
@@ -478,6 +491,7 @@ def _bugs():
         ("coordination", simulate_coordination, COORDINATION),
         ("redis", simulate_redis, REDIS),
         ("proxy", simulate_proxy, PROXY),
+        ("proxy", simulate_takes, TAKES),
         ("slices", simulate_slices, SLICES),
         ("lag", simulate_lag, {replica_plants.progress_excuses_any_lag: "keeps its clients"}),
         ("preferred", simulate_preferred, {membership_plants.attempts_not_counted: "flaps"}),

@@ -5,10 +5,11 @@
 
 SEEDS = {
     "proxy/write_sent_again_at_its_timeout": 2,
-    "proxy/each_reply_restarts_the_timeout_of_go_redis": 7,
+    "proxy/each_reply_restarts_the_timeout_of_go_redis": 2,
+    "proxy/pop_of_a_client_that_left_is_dropped": 2,
+    "proxy/put_back_is_resent_under_a_new_number": 7,
     "proxy/subscriber_is_closed_before_its_writes_are_answered": 18,
     "proxy/undelivered_move_is_not_undone": 10,
-    "proxy/undelivered_entries_are_forgotten": 27,
     "proxy/backpressure_stalls_a_client_that_resends": 4,
     "simulation/boot_not_counted": 14,
     "simulation/older_snapshot_installed": 2,

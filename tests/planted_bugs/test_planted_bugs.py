@@ -61,6 +61,9 @@ LONG = {
     "proxy/invalidation_overtakes_its_value",
     "proxy/backpressure_stalls_a_client_that_resends",
     "proxy/subscriber_is_closed_before_its_writes_are_answered",
+    "proxy/recovery_skips_the_fence",
+    "proxy/put_back_is_resent_under_a_new_number",
+    "proxy/living_proxy_is_recovered",
 }
 """These run in `make test-interpreted`: they take longer, or other checks find them.
 

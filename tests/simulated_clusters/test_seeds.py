@@ -128,7 +128,11 @@ def test_random_runs_with_the_proxy_pass(batch):
     options = partial(draw_options, seconds=4, tempo=3, upgrade=False, proxy=True)
     of_proxy = once_each("proxy", "jobs popped", "transactions", "clients that left during a call")
     of_libraries = once_each("libraries", "pushes", "jobs moved", "entries read")
-    batch.check(options, per_run=of_proxy | of_libraries | once_each("long runs", "pushes"))
+    batch.check(
+        options,
+        per_run=of_proxy | of_libraries | once_each("long runs", "pushes"),
+        in_total=once_each("libraries", "kills with open takes", "takes recovered"),
+    )
 
 
 @batches(range(14, 16), in_soak=9)

@@ -5,7 +5,9 @@ from quorate.proxy.core.buffers import ClientBuffers
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.habits import ClientHabits
 from quorate.proxy.core.invalidations import ClientInvalidations
+from quorate.proxy.core.recovery import Recovery
 from quorate.proxy.core.undelivered import Undelivered
+from quorate.verification.swarm.workloads.proxy_host import ProxyProcess
 
 
 def write_sent_again_at_its_timeout(patches):
@@ -52,8 +54,41 @@ def backpressure_stalls_a_client_that_resends(patches):
 
 
 def undelivered_move_is_not_undone(patches):
-    patches.setattr(Undelivered, "_undo", lambda *_: None)
+    patches.setattr(Undelivered, "undo", lambda *_: None)
 
 
 def undelivered_entries_are_forgotten(patches):
     patches.setattr(Undelivered, "_keep_entries", lambda *_: None)
+
+
+def _skip_resolving(patches, *, put_backs):
+    """Lets recovery assume that takes, or put-backs, without a reply were not executed."""
+    resolve = Recovery._resolve
+
+    def assuming(self, record, *arguments):
+        if record.has_taken != put_backs:
+            return (yield from resolve(self, record, *arguments))
+        record.note_unsent(record.command)
+        return True
+
+    patches.setattr(Recovery, "_resolve", assuming)
+
+
+def recovery_skips_the_fence(patches):
+    _skip_resolving(patches, put_backs=False)
+
+
+def put_back_is_resent_under_a_new_number(patches):
+    _skip_resolving(patches, put_backs=True)
+
+
+def living_proxy_is_recovered(patches):
+    """A new proxy ignores the locks on the journals."""
+    start = ProxyProcess.__init__
+
+    def ignoring_locks(self, workload):
+        living = [each for each in getattr(workload, "processes", ()) if not each.is_dead]
+        workload.orphans += [journal.data.copy() for each in living for journal in each.journals]
+        start(self, workload)
+
+    patches.setattr(ProxyProcess, "__init__", ignoring_locks)

@@ -207,6 +207,10 @@ class Network:
 
     # ------------------------------------------------------------------ faults of links
 
+    @property
+    def is_partitioned(self) -> bool:
+        return any(self._cuts.values())
+
     def cut(self, links: Iterable[Link]) -> None:
         """Blocks all messages on these links. Each call needs a matching `restore`."""
         self._cuts.update(links)

@@ -101,10 +101,15 @@ class Timers(Protocol):
 
 
 class ClientProcess:
-    """Runs a client's timers and connections. All times refer to the client's own clock."""
+    """Runs a client's timers and connections. All times refer to the client's own clock.
+
+    An action that raises `StoppedError` kills the process.
+    """
 
     def __init__(self, scheduler: Scheduler, clock: ServerClock, dial: Dial) -> None:
-        self._process = Process(scheduler, before_each=lambda: None, on_failure=_raise)
+        self._process = Process(
+            scheduler, before_each=lambda: None, on_failure=lambda _: self.kill()
+        )
         self._clock = clock
         self._dial = dial
         self._streams: dict[_Connection, ClientStream] = {}
@@ -112,6 +117,9 @@ class ClientProcess:
     @property
     def now(self) -> int:
         return self._clock.now
+
+    def do(self, action: Callable[[], None]) -> None:
+        self._process.do(action)
 
     def at(self, time: int, action: Callable[[], None]) -> None:
         self._process.at(self._clock.virtual_time(time), action)
@@ -156,7 +164,3 @@ class _Connection:
     def connection_lost(self) -> None:
         self._forget(self)
         self._process.do(self._client.connection_lost)
-
-
-def _raise(error: ProcessFailure) -> None:
-    raise error

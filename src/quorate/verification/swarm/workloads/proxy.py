@@ -8,12 +8,12 @@ checks that:
 - no reply arrives later than the timeout;
 - each job reaches one client or stays in its list.
 
-There is no latency between a client and the proxy, so a job may be missing only if the proxy has
-reported a loss.
+There is no latency between a client and the proxy, so a job may be missing only if a proxy has
+reported a loss, although proxies are killed. A job may be duplicated only by a kill between its
+reply and the mark in the journal.
 """
 
 import random
-from collections import Counter
 from collections.abc import Generator
 from functools import partial
 from itertools import islice
@@ -39,7 +39,7 @@ from quorate.verification.swarm.workloads.appends import random_key
 from quorate.verification.swarm.workloads.base import value_at
 from quorate.verification.swarm.workloads.pipelines import PipelinedCall, check_pipelined
 from quorate.verification.swarm.workloads.proxy_host import (
-    ProxiedSocket,
+    ProcessSocket,
     ProxiedWorkload,
     is_rejection,
 )
@@ -55,6 +55,8 @@ _LENGTHS = (1, 1, 2, 5, 20)
 _JOBS = b"proxy:jobs"
 _POPS = ([b"LPOP", _JOBS], [b"RPOP", _JOBS], [b"BLPOP", _JOBS, b"0.2"], [b"BRPOP", _JOBS, b"1"])
 _REFUSALS = frozenset({"NOTEXECUTED", "UNAVAILABLE", "OOM", "EXECABORT"})
+_DELAYING_FATES = ("drains", "freezes")
+"""A proxy that stops holds replies back until it has seen the end of their pipeline."""
 _UNKNOWN = ErrorReply("UNKNOWN")
 
 _Program = Generator[list[Words], list[Any], None]
@@ -63,6 +65,7 @@ _Program = Generator[list[Words], list[Any], None]
 
 class ProxyWorkload(ProxiedWorkload):
     name = "proxy"
+    fates = ("serves", *_DELAYING_FATES)
 
     def __init__(
         self, cluster: SimulatedCluster, dial: Dial, options: RunOptions, history: History
@@ -80,13 +83,13 @@ class ProxyWorkload(ProxiedWorkload):
             values = {append.key: value_at(node, append.key) for append in call.appends}
             check_pipelined(call, values, set())
         left = cast("list[bytes]", node.state.query(read(b"LRANGE", _JOBS, b"0", b"-1")))
-        found = Counter([*self.popped, *left])
-        for job, times in found.items():
+        found = [*self.popped, *left]
+        for job, times in self.without_excused(found).items():
             if times > 1 or is_rejection(self.pushes[job]):
                 raise HistoryError(f"job {job!r} is {times} times in the proxy's queue")
-        lost = [job for job, reply in self.pushes.items() if type(reply) is int and not found[job]]
-        if len(lost) > self.outages.lost_elements:
-            raise HistoryError(f"jobs {lost} are lost behind the proxy")
+        lost = {job for job, reply in self.pushes.items() if type(reply) is int} - set(found)
+        if len(lost) > self.admitted_losses:
+            raise HistoryError(f"jobs {sorted(lost)} are lost behind the proxy")
 
     @property
     def memory_in_keys(self) -> int:
@@ -109,7 +112,7 @@ class _ProxiedClient(LinkedClient):
             else (self._pipeline, self._transact, self._pipeline_with_transactions)
         )
         self._writer = self._new_writer()
-        self._socket: ProxiedSocket | None = None
+        self._socket: ProcessSocket | None = None
         self._program: _Program | None = None
         self._commands: list[Words] = []
         self._replies: list[Any] = []
@@ -123,7 +126,7 @@ class _ProxiedClient(LinkedClient):
         if self._stopped:
             return
         if self._socket is None or self._socket.is_closed:
-            self._socket = ProxiedSocket(self._run.proxy, self._run.scheduler, self._read)
+            self._socket = self._run.connect(self._read)
             self._program = self._greet()
         else:
             self._program = self._rng.choice(self._kinds)()
@@ -223,10 +226,11 @@ class _ProxiedClient(LinkedClient):
         self._socket.write(data)
         self._read()
 
-    def _leave(self, socket: ProxiedSocket, commands: list[Words]) -> None:
+    def _leave(self, socket: ProcessSocket, commands: list[Words]) -> None:
         if commands is self._commands:
             self._run.counts["clients that left during a call"] += 1
-            self._rng.choice((socket.abort, socket.client.input_ended))()
+            # A client that left a frozen proxy would be like a worker that dies with its job.
+            socket.host.process.do(self._rng.choice((socket.abort, socket.client.input_ended)))
 
     def _read(self) -> None:
         if self._program is None or self._socket is None:
@@ -246,11 +250,12 @@ class _ProxiedClient(LinkedClient):
     def _check_reply(self, command: Words, reply: object) -> None:
         run = self._run
         waited_us, self._heard_at = run.now - self._heard_at, run.now
-        if 0 < (run.timeout_us or 0) < waited_us and command[0] not in {
-            b"HELLO",
-            b"BLPOP",
-            b"BRPOP",
-        }:
+        assert self._socket is not None
+        may_wait = (
+            command[0] in {b"HELLO", b"BLPOP", b"BRPOP"}
+            or self._socket.host.fate in _DELAYING_FATES
+        )
+        if 0 < (run.timeout_us or 0) < waited_us and not may_wait:
             raise HistoryError(f"the proxy has answered {command} only after {waited_us} µs")
         if isinstance(reply, ErrorReply):
             run.counts[f"replies {reply.code}"] += 1

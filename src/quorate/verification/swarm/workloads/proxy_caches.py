@@ -73,7 +73,7 @@ class _CachingClient(LinkedClient):
         if self._stopped:
             return
         if self._socket is None:
-            self._socket = ProxiedSocket(self._run.proxy, self._run.scheduler, self._receive)
+            self._socket = self._run.connect(self._receive)
             self._send([b"HELLO", b"3"], self._start_tracking)
         elif not self._handlers and not self._is_tracking:
             self._socket.abort()  # its handshake has failed

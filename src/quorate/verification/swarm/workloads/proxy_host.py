@@ -1,31 +1,50 @@
 """Runs the core of `quorate proxy` in the simulator, for the `--proxy` workloads.
 
 There is no latency between a client and the proxy.
+
+A kill strikes between two events, or within a write to a journal, which it tears. A successor then
+starts on the same machine. It may also start earlier, while its predecessor still serves, drains or
+is frozen. Requests that the network has delayed still arrive after their sender's death.
 """
 
+import operator
+import re
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import ClassVar, Generic
 
+from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.engine.route import KnownCluster
 from quorate.protocol.replies import ErrorReply
+from quorate.proxy.core.journal import JournalFile
 from quorate.proxy.core.links import CoreT, ProxyDriver, ReplyMeter
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
+from quorate.replica.settings import SessionLimits
 from quorate.simulator.client_drivers import SimulatedClientLinks, SimulatedDriver, draw_route
-from quorate.simulator.cluster import SimulatedCluster
+from quorate.simulator.cluster import SECOND_US, SimulatedCluster
+from quorate.simulator.machines.memory_disk import StoppedError
 from quorate.simulator.machines.network import Dial
-from quorate.simulator.machines.scheduler import Scheduler
+from quorate.simulator.machines.process import ClientProcess, Timers
+from quorate.simulator.machines.scheduler import Scheduler, ServerClock
 from quorate.simulator.machines.server import SimulatedServer
 from quorate.simulator.settings import RunOptions
 from quorate.verification.swarm.workloads.base import Script, Workload
+
+_LIVES_US = (10_000, 300_000, 3_000_000)
+"""The possible upper limits for a proxy's life, and for its time beside a successor."""
+_WRITE_WAIT_US = 1_000_000
+"""How long a kill waits for the journal write that it is meant to tear."""
 
 
 class ProxiedWorkload(Workload):
     """A workload whose clients share a proxy. Its `--timeout` is one of `timeouts_us`."""
 
     max_buffer_bytes: ClassVar[int] = ProxySettings().max_buffer_bytes
+    fates: ClassVar[tuple[str, ...]] = ()
+    """What a proxy may do beside its successor. If this is empty, the proxy is never killed."""
 
     def __init__(
         self,
@@ -35,13 +54,51 @@ class ProxiedWorkload(Workload):
         timeouts_us: Sequence[int | None],
     ) -> None:
         super().__init__(cluster, dial, options)
-        route = draw_route(KnownCluster(tuple(cluster.addresses)), self.rng)
+        self.route = route = draw_route(KnownCluster(tuple(cluster.addresses)), self.rng)
         self.links = SimulatedClientLinks(route, dial=dial, timers=self.scheduler, rng=self.rng)
         self.timeout_us = self.rng.choice(timeouts_us)
-        host = SimulatedProxyHost(self.links, self.scheduler)
-        settings = ProxySettings(timeout_us=self.timeout_us, max_buffer_bytes=self.max_buffer_bytes)
-        self.proxy = RedisProxy(host, route, self.rng, settings)
-        self.outages = route.cluster.outages
+        self.orphans: list[bytearray] = []
+        """The journals that no process has locked."""
+        self.processes = [ProxyProcess(self)]
+        """All proxies that have been started. The last one accepts the connections."""
+
+    @property
+    def proxy(self) -> RedisProxy:
+        return self.processes[-1].proxy
+
+    def connect(self, on_event: Callable[[], None]) -> "ProcessSocket":
+        return ProcessSocket(self.processes[-1], on_event)
+
+    def metric(self, name: str) -> int:
+        """Returns a counter's sum over all proxies, living or dead."""
+        text = "".join(each.proxy.describe_metrics() for each in self.processes)
+        return sum(map(int, re.findall(rf"^quorate_proxy_{name} (\d+)", text, re.MULTILINE)))
+
+    @property
+    def admitted_losses(self) -> int:
+        """How many takes were reported as lost. Only an expired session excuses a recovery."""
+        limits, usual = self.cluster.settings.node.sessions, SessionLimits()
+        may_expire = limits.ttl_ms < usual.ttl_ms or limits.client_sessions < usual.client_sessions
+        unrecovered = self.metric("unrecovered_takes_total") if may_expire else 0
+        return self.metric("lost_elements_total") + unrecovered
+
+    def without_excused(self, elements: list[bytes]) -> Counter[bytes]:
+        """Counts elements, less one for each kill between an element's reply and its mark."""
+        found = Counter(elements)
+        for reply in (each.unmarked_reply for each in self.processes if each.is_dead):
+            found.subtract(each for each in found.keys() & reply.split(b"\r\n"))
+        return +found
+
+    @property
+    def happened(self) -> dict[str, int]:
+        if self.fates:
+            self.counts["takes recovered"] = self.metric("recovered_takes_total")
+            self.counts["takes not recovered"] = self.metric("unrecovered_takes_total")
+        return super().happened
+
+    def describe_succession(self) -> str:
+        is_over = not self.orphans and all(each.is_dead for each in self.processes if each.fate)
+        return "" if is_over else "a dead proxy's journal has not been found"
 
     def wind_down(self, members: list[SimulatedServer], /) -> Iterator[Callable[[], str]]:
         def make_room(_server: str) -> Script:
@@ -49,6 +106,7 @@ class ProxiedWorkload(Workload):
             if (yield ["CONFIG SET maxmemory 0"]) == [b"OK"]:
                 room.stop()
 
+        yield self.describe_succession
         self.proxy.stop()
         room = self.scripted(make_room, members)
         if self.proxy.has_doubts:
@@ -79,21 +137,22 @@ class ProxiedSocket:
         self._scheduler = scheduler
         self._on_event = on_event
         self._output = bytearray()
+        self._do: Callable[[Callable[[], None]], None] = operator.call
         self.client = proxy.accept(self, ("127.0.0.1:1", "127.0.0.1:6379"))
 
     def write(self, data: bytes) -> None:
         if not self.is_closed:
-            self.client.receive(data)
+            self._do(partial(self.client.receive, data))
 
     def take(self) -> bytes:
         data, self._output = bytes(self._output), bytearray()
-        self.client.advance()
+        self._do(self.client.advance)
         return data
 
     def leave(self) -> None:
         """Closes the client's end at once, without reading."""
         self.is_closed, self._on_event = True, lambda: None
-        self.client.disconnected()
+        self._do(self.client.disconnected)
 
     def send(self, data: bytes) -> None:
         self._output += data
@@ -115,14 +174,14 @@ class ProxiedSocket:
 
     def _close(self) -> None:
         self.is_closed = True
-        self.client.disconnected()
+        self._do(self.client.disconnected)
         self._on_event()
 
 
 class SimulatedProxyHost:
-    def __init__(self, links: SimulatedClientLinks, scheduler: Scheduler) -> None:
+    def __init__(self, links: SimulatedClientLinks, scheduler: Timers) -> None:
         self.warnings: list[str] = []
-        self._links = links
+        self._drive = links.drive
         self._scheduler = scheduler
 
     def now(self) -> int:
@@ -132,7 +191,7 @@ class SimulatedProxyHost:
         self._scheduler.after(delay_us, action)
 
     def drive(self, new_core: Callable[[], CoreT], meter: ReplyMeter) -> ProxyDriver[CoreT]:
-        driver = self._links.drive(new_core())
+        driver = self._drive(new_core())
         driver.new_parser, driver.on_turn = meter.new_parser, meter.end_turn
         return _DeferredDriver(driver, self._scheduler)
 
@@ -143,7 +202,7 @@ class SimulatedProxyHost:
 class _DeferredDriver(Generic[CoreT]):
     """A driver that acts only after its caller has returned, as the asyncio driver does."""
 
-    def __init__(self, driver: SimulatedDriver[CoreT], scheduler: Scheduler) -> None:
+    def __init__(self, driver: SimulatedDriver[CoreT], scheduler: Timers) -> None:
         self._driver = driver
         self._soon = partial(scheduler.after, 0)
 
@@ -163,3 +222,131 @@ class _DeferredDriver(Generic[CoreT]):
 
     def post(self, action: Callable[[CoreT, int], object]) -> None:
         self._soon(partial(self._driver.post, action))
+
+
+class ProxyProcess(SimulatedProxyHost):
+    """One proxy from its start to its death, and its `JournalDirectory`."""
+
+    def __init__(self, workload: ProxiedWorkload) -> None:
+        self.run = run = workload
+        clock = ServerClock(run.scheduler, start=run.now)
+        self.process = process = ClientProcess(run.scheduler, clock, run.dial)
+        super().__init__(run.links, process)
+        self._drive = partial(SimulatedDriver, dial=process.dial, timers=process, client=run.links)
+        self.fate = ""
+        """What the proxy does until it is killed; empty if no kill is planned."""
+        self.is_dead = False
+        self.sockets: list[ProcessSocket] = []
+        self.journals: list[_MemoryJournal] = []
+        self.writes_left = 0
+        """The proxy dies in the journal write that reduces this to 0."""
+        self.unmarked_reply = b""
+        """The last reply, until the next journal write is complete."""
+        route = run.route._replace(cluster=KnownCluster(run.route.cluster.given), pin=ClusterPin())
+        settings = ProxySettings(timeout_us=run.timeout_us, max_buffer_bytes=run.max_buffer_bytes)
+        self.proxy = RedisProxy(self, route, run.rng, settings, self)
+        if run.fates:
+            process.after(self._draw_life_us(), self._plan_kill)
+
+    def create(self) -> JournalFile:
+        return _MemoryJournal(self, bytearray())
+
+    def take_orphans(self) -> list[JournalFile]:
+        orphans, self.run.orphans = self.run.orphans, []
+        return [_MemoryJournal(self, each) for each in orphans]
+
+    def _draw_life_us(self) -> int:
+        return self.run.rng.randrange(1, self.run.rng.choice(_LIVES_US))
+
+    def _plan_kill(self) -> None:
+        run, delay_us = self.run, 0
+        if run.now >= run.options.seconds * SECOND_US:
+            return
+        self.fate = "dies" if run.rng.random() < 0.7 else run.rng.choice(run.fates)
+        run.counts[f"a proxy {self.fate}"] += 1
+        if self.fate != "dies":
+            run.processes.append(ProxyProcess(run))
+            delay_us = self._draw_life_us()
+        if self.fate == "drains":
+            self.process.after(0, self.proxy.drain)
+            self.process.after(run.rng.randrange(delay_us), self.proxy.stop)
+        elif self.fate == "freezes":
+            self.process.pause(self._draw_life_us())
+        run.scheduler.after(delay_us, self._kill_soon)
+
+    def _kill_soon(self) -> None:
+        self.writes_left = self.run.rng.randint(1, 8)
+        self.run.scheduler.after(
+            self.run.rng.choice((0, _WRITE_WAIT_US, _WRITE_WAIT_US)), self.kill
+        )
+
+    def kill(self, *, in_write: bool = False) -> None:
+        if self.is_dead:
+            return
+        run, self.is_dead = self.run, True
+        self.process.kill()
+        for socket in self.sockets:
+            socket.abort()
+        if not in_write:  # a mark must not wait for a later event
+            self.unmarked_reply = b""
+        run.orphans += [each.data for each in self.journals]
+        in_use = [each for each in self.journals if b"default" in each.data]  # a record's user
+        run.counts["kills with open takes"] += bool(in_use)
+        run.counts["kills in a journal write"] += in_write
+        run.counts["kills in a partition"] += run.cluster.network.is_partitioned
+        run.counts["kills without a leader"] += not run.cluster.leaders
+        run.counts["kills in a recovery"] += any(each.is_inherited for each in in_use)
+        if self is run.processes[-1]:
+            run.processes.append(ProxyProcess(run))
+
+
+class ProcessSocket(ProxiedSocket):
+    """A connection to a `ProxyProcess`. The kernel accepts all output at once."""
+
+    def __init__(self, host: ProxyProcess, on_event: Callable[[], None]) -> None:
+        self.host = host
+        host.sockets.append(self)
+        super().__init__(host.proxy, host.run.scheduler, on_event)
+        self._do = host.process.do
+
+    def send(self, data: bytes) -> None:
+        if not self.host.is_dead:
+            self.host.unmarked_reply = data
+            super().send(data)
+
+    def unsent_bytes(self) -> int:
+        return 0
+
+
+class _MemoryJournal:
+    """A `JournalFile` that a `ProxyProcess` has locked."""
+
+    def __init__(self, host: ProxyProcess, data: bytearray) -> None:
+        self.data = data
+        self.is_original = True
+        self.is_inherited = bool(data)
+        self._host = host
+        host.journals.append(self)
+
+    def read(self) -> bytes:
+        return bytes(self.data)
+
+    def write(self, offset: int, data: bytes) -> None:
+        if (host := self._host).is_dead:  # its exception handlers still run
+            return
+        host.writes_left -= 1
+        if host.writes_left == 0:
+            for position, byte in enumerate(data, offset):
+                self.data[position] = host.run.rng.choice((byte, self.data[position]))
+            host.kill(in_write=True)
+            raise StoppedError
+        self.data[offset : offset + len(data)] = data
+        host.unmarked_reply = b""
+
+    def grow(self, size: int) -> bool:
+        self.data += bytes(size - len(self.data))
+        return True
+
+    def close(self, *, keep: bool) -> None:
+        self._host.journals.remove(self)
+        self._host.run.orphans += [self.data] * keep

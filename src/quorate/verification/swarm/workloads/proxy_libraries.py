@@ -2,7 +2,7 @@
 
 No write may be executed twice, whatever the clients retry. They also disconnect when they time out.
 Even so, a worker must receive every job that was moved for it, and every stream entry assigned to
-it.
+it. The workers' proxy is also killed. No proxy can hide a retry after that, so the clients give up.
 
 A client can also time out while it is sending. Such a client has a proxy of its own, whose buffers
 are so small that a short pipeline reaches their limits. A client with long runs of scripts also has
@@ -27,7 +27,7 @@ from quorate.simulator.machines.server import SimulatedServer
 from quorate.simulator.settings import RunOptions
 from quorate.simulator.violations import HistoryError
 from quorate.verification.swarm.workloads.proxy_host import (
-    ProxiedSocket,
+    ProcessSocket,
     ProxiedWorkload,
     is_rejection,
 )
@@ -132,6 +132,7 @@ class LongRunsWorkload(_PushWorkload):
 
 class LibrariesWorkload(_PushWorkload):
     name = "libraries"
+    fates = ("serves", "drains")  # a freeze would make the clients retry
 
     def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
         super().__init__(cluster, dial, options)
@@ -143,6 +144,7 @@ class LibrariesWorkload(_PushWorkload):
         self.clients["library worker"] = self._worker = _Worker(self, self.rng.choice(_LIBRARIES))
 
     def wind_down(self, members: list[SimulatedServer], /) -> Iterator[Callable[[], str]]:
+        yield self.describe_succession
         self._worker.read_the_rest()
         yield lambda: "" if self._worker.is_idle else "the consumer has not read its stream"
         yield from super().wind_down(members)
@@ -153,14 +155,15 @@ class LibrariesWorkload(_PushWorkload):
             for key in (_LOG, _QUEUE, _TAKEN)
         )
         self.check_pushes(Counter([*log, *queue, *taken]))
-        for received in (self.moved, self.entries):
-            if len(set(received)) < len(received):
-                raise HistoryError(f"a worker has received one of {received} twice")
-        if returned := set(self.moved) - set(taken):
+        moved = self.without_excused(self.moved)
+        for element, times in (moved + self.without_excused(self.entries)).items():
+            if times > 1:
+                raise HistoryError(f"a worker has received {element!r} twice")
+        if returned := set(moved) - set(taken):
             raise HistoryError(f"{sorted(returned)} were received, and moved back")
-        if len(missed := set(taken) - set(self.moved)) > self.outages.lost_elements:
+        if len(missed := set(taken) - set(self.moved)) > self.admitted_losses:
             raise HistoryError(f"{sorted(missed)} were moved, but never received")
-        if self.has_read_all and not self.outages.lost_elements:
+        if self.has_read_all and not self.admitted_losses:
             listed = node.state.query(read(b"XPENDING", _STREAM, b"g", b"-", b"+", b"1000000"))
             if missed := {each[0] for each in cast("list[Any]", listed)} - set(self.entries):
                 raise HistoryError(f"{sorted(missed)} are pending, but were never received")
@@ -179,7 +182,7 @@ class _LibraryClient(LinkedClient, ABC):
         self._timeout_us = library.timeout_us
         if library.timeout_us is not None and workload.timeout_us is not None:
             self._timeout_us = workload.timeout_us + _MARGIN_US
-        self._socket: ProxiedSocket | None = None
+        self._socket: ProcessSocket | None = None
         self._call: _Call | None = None
         self._commands: list[Words] = []  # the current call's commands
         self._replies: list[Any] = []
@@ -208,7 +211,7 @@ class _LibraryClient(LinkedClient, ABC):
         if self._socket is not None and not self._socket.is_closed:
             self._send(self._commands[len(self._replies) :])
             return
-        self._socket = ProxiedSocket(self._run.proxy, self._run.scheduler, self._read)
+        self._socket = self._run.connect(self._read)
         name, version = self._library.name, self._library.version
         self._handshake = [
             [b"HELLO", b"3"],
@@ -260,9 +263,10 @@ class _LibraryClient(LinkedClient, ABC):
             self._send(self._commands[len(self._replies) :])
 
     def _retry(self) -> None:
+        was_killed = self._socket is not None and self._socket.host.is_dead
         self._socket, self._timer = None, self._timer + 1
         is_in_transaction = self._commands[0] == [b"MULTI"]
-        if self._attempts == _ATTEMPTS:
+        if self._attempts == _ATTEMPTS or was_killed:
             self._end()
             return
         if self._timeout_us is not None or is_in_transaction:
