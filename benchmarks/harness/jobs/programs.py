@@ -176,6 +176,10 @@ class Supervisor:
         self._thread = threading.Thread(target=self._supervise)
 
     @property
+    def workers(self) -> int:
+        return self._program.workers
+
+    @property
     def restarts(self) -> int:
         return len(self.exits)
 

@@ -16,9 +16,8 @@ _KILL_INTERVAL_S = 4.0
 _KILL_RESERVE_S = 8.0
 """Slow restarts delay the kills, and the last kill still needs a busy worker."""
 _BUSY_S = 0.2
-"""A worker is under load if it has started a job this recently."""
+"""The workers are under load if one of them has started a job this recently."""
 _PROXY_KILL_JITTER_S = 0.5
-"""Longer than a worker needs for a job, or the kills would favour one of its steps."""
 _TRIAL_LOOPS = 10_000_000
 _SCRIPT_MARGIN = 1.3
 """The trial also measures the start of a client, and the script must not be too short."""
@@ -97,13 +96,15 @@ class Flood:
 def kill_proxies(supervisor: Supervisor, flood: Flood, kills: int, seed: int) -> Counter[str]:
     """Kills the proxies of busy workers at random moments. Returns the killed proxies' counters."""
     rng, counters = random.Random(seed), Counter[str]()
-    restarts_s: dict[int, float] = {}
+    restarts_s = dict.fromkeys(range(supervisor.workers), 0.0)
 
     def busy_workers() -> list[int]:
         flood.keep_up()
-        since_s = now_s() - _BUSY_S
+        if not supervisor.busy_workers(now_s() - _BUSY_S):
+            return []
+        # Choosing among those that have just started a job would favour the steps after a job.
         return [
-            each for each in supervisor.busy_workers(since_s) if restarts_s.get(each, 0) < since_s
+            each for each, since_s in restarts_s.items() if each in supervisor.busy_workers(since_s)
         ]
 
     for _ in range(kills):
