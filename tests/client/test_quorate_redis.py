@@ -11,6 +11,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -24,6 +25,7 @@ from tests.support.steady import real_timeouts
 import quorate
 import quorate.redis
 from quorate.client.redis_py.pools import cluster_of
+from quorate.protocol.late_replies import PROMPT_US
 
 pytestmark = pytest.mark.processes
 
@@ -125,6 +127,16 @@ async def test_lock(cluster, url, make, key, lost):
             lock = client.lock(key, timeout=HANG_S, blocking=False)
             assert await done(lock.acquire())
             await done(lock.release())
+
+
+async def test_late_set_is_an_unknown_outcome_that_spares_its_pipeline(cluster, make, key):
+    with losing_reply(cluster.address(1), b"PXAT", lambda: time.sleep(2 * PROMPT_US / 1e6)) as port:
+        pipe = make(host="127.0.0.1", port=port).pipeline(transaction=False)
+        pipe.set(key, 1, nx=True, pxat=1).incr(f"{key}:n")
+        late, count = await done(pipe.execute(raise_on_error=False))
+    assert isinstance(late, quorate.OutcomeUnknownError)
+    assert isinstance(late, redis.ConnectionError)
+    assert count == 1
 
 
 @pytest.mark.long

@@ -31,10 +31,10 @@ class ClientLibrary(NamedTuple):
     """Whether one timeout covers all replies of a pipeline. Otherwise each reply restarts it."""
     times_sending: bool = False
     """Whether it fails commands that it cannot send in time, though it has no reply timeout."""
-    discards_late_replies: bool = False
-    """Whether it keeps the connection after a timeout. The proxy then cannot see it give up."""
     listens_us: int = 0
-    """Set instead if it also times each command from its sending: how long a reply still counts."""
+    """How long after a command's sending its reply counts, if it then keeps the connection."""
+    times_blocking: bool = False
+    """Whether an outage must fail a blocking command, because the library would time out."""
     blocking_margin_us: int | None = None
     """How long after a blocking command's own timeout a reply still counts, if that is fixed."""
     ignores_pushes: bool = False
@@ -59,7 +59,7 @@ _LIBRARIES = {
     rb"redis-py\(celery": _REDIS_PY_8._replace(may_resend=False, is_celery_backend=True),
     rb"redis-py\S* [4-7]\.": ClientLibrary(0),
     rb"redis-py": _REDIS_PY_8,
-    rb"redis-rb|redis-client\(redis-rb": ClientLibrary(900_000, discards_late_replies=True),
+    rb"redis-rb|redis-client\(redis-rb": ClientLibrary(900_000, times_blocking=True),
     rb"glide": ClientLibrary(may_resend=False, listens_us=200_000, blocking_margin_us=400_000),
     rb"redis-rs\S* [1-9]": ClientLibrary(may_resend=False, listens_us=450_000),
 }

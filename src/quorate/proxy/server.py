@@ -46,7 +46,7 @@ from quorate.proxy.core.settings import ProxySettings
 from quorate.proxy.journal_files import JournalFiles, default_directory
 from quorate.proxy.succession import ask_predecessors
 from quorate.runtime.background import report_failure
-from quorate.runtime.clock import monotonic_us
+from quorate.runtime.clock import monotonic_us, wall_clock_ms
 from quorate.server.ports.listening import (
     CannotListenError,
     UnixListener,
@@ -116,7 +116,7 @@ class _ProxyServer:
     def __init__(self, config: ProxyConfig) -> None:
         self._config = config
         outages = OutageWatch(port_example=f"--servers 127.0.0.1:{DEFAULT_PORT}")
-        self._cluster = KnownCluster(config.servers, outages=outages)
+        self._cluster = KnownCluster(config.servers, outages=outages, read_date_ms=wall_clock_ms)
         profile = Profile(config.access.login)
         route = Route(self._cluster, ClusterPin(), profile=profile, follows_leader=True)
         self._certificates = Certificates(config.access.tls, config.tls_files)

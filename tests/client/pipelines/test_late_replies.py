@@ -6,6 +6,7 @@ from tests.client.pipelines.memory_driver import Driver, started
 from tests.node.memory_cluster import SECOND, encode
 
 from quorate.client.core.clerk.operations import compare_and_set
+from quorate.client.core.engine.route import KnownCluster
 from quorate.client.core.pipelines.replies import FastParser, RawParser, value_of
 from quorate.protocol.late_replies import LATE, PROMPT_US, is_late
 
@@ -21,13 +22,54 @@ from quorate.protocol.late_replies import LATE, PROMPT_US, is_late
         ("NX PX 1001", False, False),
         ("NX", False, False),
         ("EX 1", False, False),
-        ("NX PXAT 1", False, False),
+        ("NX PXAT 5000", False, True),
+        ("NX EXAT 6", False, False),
+        ("EXAT 1", False, False),
         ("XX KEEPTTL", False, False),
     ],
 )
 def test_which_replies_are_late_after_a_second(options, if_nil, otherwise):
     call = f"set k NX {options}".encode().split()
-    assert [is_late(call, SECOND, is_nil=each) for each in (True, False)] == [if_nil, otherwise]
+    late = [is_late(call, SECOND, date_ms=5000, is_nil=each) for each in (True, False)]
+    assert late == [if_nil, otherwise]
+
+
+CALLS = {
+    "set a 1 nx px 1": True,
+    "SET b 1 NX PXAT 1": True,
+    "MSETEX 1 c 1 NX PX 1": True,
+    "HSETEX d FIELDS 1 EX x FNX PX 1": True,
+    "SET e 1 NX EXAT 99999999999": False,
+    "MSETEX 1 NX EX PX 1": False,
+    "MSETEX 1 missing 1 XX PX 1": False,
+    "HSETEX f PX 1 FIELDS 1 NX PX": False,
+    "SET SET 1": False,
+    "SET g 1 NX PX": False,
+    "SET g 1 NX PX soon": False,
+}
+"""Whether each call's reply is late after a second."""
+
+
+def test_node_knows_each_conditional_command():
+    cluster = started()
+    client = cluster.followers[0].connect()
+    client.send("DEL", "a")
+    cluster.settle()
+    client.take()
+    client.send_raw(b"".join(encode(*call.split()) for call in CALLS))
+    cluster.step()
+    cluster.step(2 * PROMPT_US)
+    for _ in range(30):
+        cluster.step()
+    assert [str(each) == str(LATE) for each in client.take_replies()] == list(CALLS.values())
+
+
+def test_link_knows_each_conditional_command():
+    cluster = started()
+    driver = Driver(cluster, known=KnownCluster(("client:1",), read_date_ms=lambda: 10**13))
+    driver.lose_reply(lambda: cluster.run(SECOND))
+    replies = driver.call(*[call.replace("PXAT 1", f"PXAT {10**13}") for call in CALLS])
+    assert [each == LATE for each in replies] == list(CALLS.values())
 
 
 @pytest.mark.parametrize("is_leader", [True, False])

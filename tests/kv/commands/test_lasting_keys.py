@@ -81,3 +81,25 @@ def test_memory_after_a_flush_is_that_of_the_locks():
 
 def size_of(server):
     return server.machine.figures(is_entry_open=False).data_bytes
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_node_that_has_restarted_moves_the_locks_alike(command):
+    """A snapshot lists the keys in another order than that of their creation."""
+    server = with_lock()
+    for number in range(300):
+        server.write("HSET", f"quorate:lock:{number}:holders", "ann:1", 7, database=number % 2)
+    restarted = server.restart()
+    for each in (server, restarted):
+        each.write(*command)
+    assert server.read("KEYS", "*") == restarted.read("KEYS", "*")
+    assert server.machine.digest() == restarted.machine.digest()
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_watch_still_sees_a_change_before_a_flush(command):
+    server = with_lock()
+    watched = [(0, HOLDERS.encode(), *server.watch(HOLDERS.encode())[0])]
+    server.write("HSET", HOLDERS, "bob:1", 8)
+    server.write(*command)
+    assert server.transact(watched=watched) != []

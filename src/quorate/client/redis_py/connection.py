@@ -31,8 +31,9 @@ from quorate.client.core.settings import ClerkSettings
 from quorate.client.drivers.dialer import Dialer
 from quorate.client.drivers.notices import log
 from quorate.client.redis_py.dialer import RedisPyDialer, login_of
-from quorate.client.redis_py.errors import for_redis_py, parse_error
+from quorate.client.redis_py.errors import RedisLateReplyError, for_redis_py, parse_error
 from quorate.client.redis_py.pools import cluster_of, with_library
+from quorate.protocol.late_replies import LATE
 from quorate.protocol.replies import ErrorReply
 from quorate.runtime.clock import monotonic_us
 
@@ -186,7 +187,7 @@ class OnceConnection(Generic[LinkDriver]):
             raise redis.ConnectionError("no reply is due, or the connection was closed")
         reply = self._replies.popleft()
         if type(reply) is ErrorReply:
-            raise parse_error(str(reply))
+            raise RedisLateReplyError(LATE.text) if reply is LATE else parse_error(str(reply))
         if isinstance(reply, Exception):
             raise self.error_for(reply) if isinstance(reply, ClerkError) else reply
         encoder = self._unconnected.encoder

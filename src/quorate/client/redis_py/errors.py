@@ -18,6 +18,10 @@ class RedisOutcomeUnknownError(errors.OutcomeUnknownError, redis.ConnectionError
     pass
 
 
+class RedisLateReplyError(RedisOutcomeUnknownError, redis.ResponseError):
+    """Also a `ResponseError`, so that a pipeline keeps its other replies."""
+
+
 class RedisSessionExpiredError(errors.SessionExpiredError, redis.ConnectionError):
     pass
 

@@ -18,6 +18,7 @@ from quorate.client.core.engine.route import KnownCluster
 from quorate.client.drivers.notices import MAX_KNOWN_CLUSTERS, outages_at
 from quorate.client.redis_py.copied_options import PoolOptions, unpacked
 from quorate.protocol.addresses import address_texts, is_bare_port, parse_servers
+from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.tls.loading import OMITTED_CHECKS, REQUIRED_CHECKS
 
 RETRY_TIMEOUT_S = 30.0
@@ -158,7 +159,7 @@ def _with_port(host: str, port: int) -> str:
 
 @lru_cache(maxsize=MAX_KNOWN_CLUSTERS)
 def _known_cluster(given: tuple[str, ...]) -> KnownCluster:
-    return KnownCluster(given, outages=outages_at(given))
+    return KnownCluster(given, outages=outages_at(given), read_date_ms=wall_clock_ms)
 
 
 os.register_at_fork(

@@ -3,6 +3,7 @@
 The Clerk has an exception class for each error code; docs/reference/errors.md lists them.
 """
 
+import re
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -230,21 +231,24 @@ def split_replies(data: bytes) -> Iterator[bytes]:
         yield data[begin:end]
 
 
-def replace_late(data: bytes, writes: list[bytes], waited_us: int) -> bytes:
+_SET_NAME: Final = re.compile(rb"\xc4(\x03SET|\x06[HM]SETEX)")
+"""Finds the encoded names, which saves decoding every write under overload."""
+
+
+def replace_late(data: bytes, writes: list[bytes], waited_us: int, date_ms: int) -> bytes:
     """Applies `late_replies` to the encoded replies of these encoded writes."""
-    if not any(map(_may_be_set, writes)):
+    if not (sets := [at for at, write in enumerate(writes) if _SET_NAME.search(write[:32])]):
         return data
     replies = list(split_replies(data))
-    for at, encoded in enumerate(writes):
-        if _may_be_set(encoded) and not replies[at].startswith(b"-"):
-            write, is_nil = decode_write(encoded), replies[at].startswith((b"$-1", b"_"))
-            if type(write) is LoggedCommand and is_late(write.arguments, waited_us, is_nil=is_nil):
+    for at in sets:
+        if (
+            not replies[at].startswith(b"-")
+            and type(call := decode_write(writes[at])) is LoggedCommand
+        ):
+            is_nil = replies[at].startswith((b"$-1", b"_", b":0"))
+            if is_late(call.arguments, waited_us, date_ms=date_ms, is_nil=is_nil):
                 replies[at] = encode_error(LATE.code, LATE.text)
     return b"".join(replies)
-
-
-def _may_be_set(write: bytes) -> bool:
-    return b"\xc4\x03SET" in write[:32]  # the encoded name; this saves decoding under overload
 
 
 def errors_in(data: bytes) -> Iterator[bytes]:

@@ -3,6 +3,7 @@
 from collections import OrderedDict
 from typing import Final
 
+from quorate.cluster.levels import ClusterLevel
 from quorate.kv.reads import Query
 from quorate.node.calls.replies import replace_late
 from quorate.node.calls.requests import Read, ReadBeforeWrite, Request, SessionOperation, Write
@@ -230,7 +231,8 @@ class InFlight(NodePart):
 
     def _replace_late(self, slot: ReplySlot, write: PendingWrite, now: int) -> None:
         if slot.reply is not None and self.parts.service.has_keys:
-            slot.replace_reply(replace_late(slot.reply, write.commands, now - write.sent_at))
+            waited_us, date_ms = now - write.sent_at, self.parts.get(ClusterLevel).date_ms(now)
+            slot.replace_reply(replace_late(slot.reply, write.commands, waited_us, date_ms))
 
     def write_settled(self, connection: Connection) -> None:
         """Ensures that reads which ran with a write are answered soon after it."""

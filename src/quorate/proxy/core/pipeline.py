@@ -248,7 +248,7 @@ class Pipeline:
         fits = own_timeout_us + EMPTY_REPLY_US <= self.timeout_us
         if self._fixed_timeout_us is not None:
             return deadline if self.has_written and fits else deadline + own_timeout_us
-        if self.has_written or library.discards_late_replies or library.listens_us:
+        if self.has_written or library.times_blocking or library.listens_us:
             return deadline if fits else deadline + own_timeout_us
         if self._habits.policy is OutagePolicy.FAIL_EVEN_IF_BLOCKING:
             return deadline + own_timeout_us

@@ -8,7 +8,7 @@ The shared state needs no lock, because each change is a single assignment or de
 """
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 import msgspec
@@ -75,8 +75,16 @@ class MemberList(NamedTuple):
 class KnownCluster:
     """What this process knows about the cluster at the addresses given by the application."""
 
-    def __init__(self, given: tuple[str, ...], *, outages: OutageWatch | None = None) -> None:
+    def __init__(
+        self,
+        given: tuple[str, ...],
+        *,
+        outages: OutageWatch | None = None,
+        read_date_ms: Callable[[], int] = lambda: 0,
+    ) -> None:
         assert given, "parse_servers refuses an empty list"
+        self.read_date_ms = read_date_ms
+        """Returns the Unix time, which only `late_replies` needs."""
         self.outages = outages or OutageWatch()
         self.given = given
         self.members = MemberList()

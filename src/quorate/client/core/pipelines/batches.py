@@ -101,10 +101,11 @@ def is_out_of_memory(error: object) -> bool:
     return "maxmemory" in str(error)  # redis-py removes the code `OOM`
 
 
-def _replace_late(request: LinkRequest, waited_us: int) -> None:
+def _replace_late(request: LinkRequest, waited_us: int, date_ms: int) -> None:
     for at, reply in enumerate(request.replies):
-        value = value_of(reply)
-        if not is_error(value) and is_late(request.commands[at], waited_us, is_nil=value is None):
+        call, value = request.commands[at], value_of(reply)
+        is_nil = value in (None, 0)
+        if not is_error(value) and is_late(call, waited_us, date_ms=date_ms, is_nil=is_nil):
             is_raw = type(reply) is RawReply
             request.replies[at] = RawReply(LATE, f"-{LATE}\r\n".encode()) if is_raw else LATE
 
@@ -228,7 +229,7 @@ class LinkBatches:
             request.generation, request.progress_at = self.generation, now
             if end <= len(replies):
                 if now - batch.sent_at > PROMPT_US and request.ticket is not None:
-                    _replace_late(request, now - batch.sent_at)
+                    _replace_late(request, now - batch.sent_at, self._cluster.read_date_ms())
                 self._complete(request, now)
             else:
                 request.was_delayed = batch.was_split = True
