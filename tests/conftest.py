@@ -9,6 +9,7 @@ import contextlib
 import gc
 import itertools
 import signal
+import tempfile
 from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 
@@ -38,6 +39,7 @@ settings.register_profile("night", settings.get_profile("always"), max_examples=
 settings.load_profile("day")
 
 _passed = itertools.count()
+_RUNTIME_DIRECTORIES = pytest.StashKey[str]()
 
 
 @pytest.hookimpl(tryfirst=True)  # xdist reads the groups in this hook too
@@ -70,6 +72,9 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
     with contextlib.ExitStack() as stack:
         if item.get_closest_marker("real_timeouts") or item.get_closest_marker("serial"):
             stack.enter_context(real_timeouts())
+        if starts_processes(item):  # a proxy would find the journals that other tests have left
+            directory = tempfile.mkdtemp(dir=item.config.stash[_RUNTIME_DIRECTORIES])
+            stack.enter_context(pytest.MonkeyPatch.context()).setenv("RUNTIME_DIRECTORY", directory)
         is_fresh = item.get_closest_marker("fresh_processes")
         stack.enter_context(forking.allowed(is_allowed=not is_fresh))
         return (yield)
@@ -84,7 +89,10 @@ def pytest_report_teststatus(
     return None
 
 
-def pytest_sessionstart() -> None:
+def pytest_sessionstart(session: pytest.Session) -> None:
+    parent = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)  # proxies may outlive a test
+    session.config.stash[_RUNTIME_DIRECTORIES] = parent.name
+    session.config.add_cleanup(parent.cleanup)
     # A shell starts background jobs with SIGINT ignored, which the tests' programs would inherit.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)

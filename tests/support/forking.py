@@ -34,10 +34,11 @@ _SET_CHILD_SUBREAPER = 36
 
 def _for_imports(environment):
     """Returns the variables that may influence how Python starts, or what it imports."""
+    harmless = "QUORATE_", "PYTEST_", "SOAK_", "PATH", "RUNTIME_DIRECTORY"
     return {
         name: value
         for name, value in environment.items()
-        if name == COMPILE_VARIABLE or not name.startswith(("QUORATE_", "PYTEST_", "SOAK_", "PATH"))
+        if name == COMPILE_VARIABLE or not name.startswith(harmless)
     }
 
 
