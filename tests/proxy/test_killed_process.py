@@ -47,6 +47,18 @@ def test_job_is_put_back_after_sigkill_unless_its_last_byte_was_sent(start_clust
     assert not list(tmp_path.glob("*/*.journal"))
 
 
+def test_job_is_put_back_if_its_worker_leaves_before_its_last_byte_was_sent(start_cluster):
+    with proxy_for(start_cluster(nodes=1)) as (_, connect):
+        client, leaver, reader = connect(), connect(), connect()
+        client.call("RPUSH", "l", LARGE)
+        leaver.send(encode_command("BLPOP", "l", 0))
+        assert leaver.socket.recv(1) == b"*"
+        leaver.reset()
+        assert reader.call("BLPOP", "l", 0) == [b"l", LARGE]
+        reader.reset()
+        assert client.call("BLPOP", "l", 0.2) is None
+
+
 def test_proxy_without_room_for_its_journal_serves_and_counts(start_cluster):
     (web,) = free_ports(1)
     with proxy_for(start_cluster(nodes=1), f"--listen-http=127.0.0.1:{web}") as (process, connect):

@@ -151,6 +151,48 @@ def test_take_that_was_delivered_or_put_back_is_not_recovered(rig, start):
     assert second.counts() == [0, 0, 0]
 
 
+@pytest.mark.parametrize("take", ["LPOP l", "BLPOP l 0", "BLMOVE l m LEFT LEFT 0"])
+@pytest.mark.parametrize("has_read", [False, True])
+def test_reply_in_the_buffer_is_put_back_once_when_its_client_leaves(rig, start, take, has_read):
+    client = Proxied(first := start())
+    client.call("RPUSH l a")
+    client.begin(take)
+    rig.until(client.unsent_bytes)
+    if has_read:
+        client.take()
+    client.leave()
+    rig.run(0.1)
+    first.kill()
+    second = start()
+    rig.run(1)
+    assert second.call("LLEN l") == [0 if has_read else 1]
+    assert second.counts() == [0, 0, 0]
+
+
+def test_recovery_that_reaches_no_node_does_not_delay_a_stop(rig, start):
+    take_and_die(rig, start(), "RPOP l", "RPUSH l a")
+    rig.run(0.1)
+    rig.crash()
+    second = start()
+    rig.run(1)
+    second.proxy.stop()
+    assert second.proxy.is_idle
+    assert not second.proxy.has_doubts
+    second.kill()
+    rig.restart()
+    third = start()
+    rig.run(1)
+    assert third.call("LLEN l") == [1]
+
+
+def test_journal_of_another_version_is_left_for_that_version(rig, start, tmp_path):
+    take_and_die(rig, start(), "RPOP l", "RPUSH l a")
+    (journal,) = tmp_path.glob("journals/*")
+    journal.write_bytes(data := journal.read_bytes().replace(b"journal 1", b"journal 2"))
+    assert start().counts() == [0, 0, 0]
+    assert journal.read_bytes() == data
+
+
 def test_journal_of_a_live_proxy_is_left_alone_even_if_it_is_copied(rig, start, tmp_path):
     client = Proxied(start())
     client.begin("RPUSH l a; LPOP l")
@@ -167,6 +209,17 @@ def test_journal_of_a_live_proxy_is_left_alone_even_if_it_is_copied(rig, start, 
 def test_move_is_undone_before_any_client_sees_its_destination(rig, start):
     take_and_die(rig, start(), "LMOVE l m LEFT LEFT", "RPUSH l a")
     assert start().call("LLEN m; LLEN l") == [0, 1]
+
+
+@pytest.mark.parametrize("outage_s", [0.1, 2.4, 40.7])
+def test_destination_is_guarded_throughout_an_outage(rig, start, outage_s):
+    take_and_die(rig, start(), "LMOVE l m LEFT LEFT", "RPUSH l a")
+    rig.run(0.1)
+    rig.crash()
+    second = start()
+    rig.run(outage_s)
+    rig.restart()
+    assert second.call("LLEN m; LLEN l") == [0, 1]
 
 
 def test_stream_entries_stay_in_the_journal_until_they_are_redelivered(rig, start):
@@ -197,6 +250,7 @@ def test_take_of_the_default_user_waits_for_its_password(rig, start):
     take_and_die(rig, start(), "RPOP l", "AUTH secret")
     second = start()
     rig.run(2.5)
+    assert not second.host.warnings
     second.call("AUTH secret")
     rig.run(0.1)
     assert admin.call("LLEN l") == [1]

@@ -87,7 +87,7 @@ class ProxySocket(asyncio.Protocol):
         if self._transport.is_closing():
             return
         if not self.unsent_bytes():
-            try:  # noqa: SIM105 - `suppress` is slow
+            try:
                 written = os.write(self._descriptor, data)
                 data = data[written:]
             except OSError:  # the transport waits for room, or reports the error

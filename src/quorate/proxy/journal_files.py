@@ -17,6 +17,7 @@ from pathlib import Path
 from quorate.proxy.core.journal import JournalFile
 
 _SUFFIX = ".journal"
+_VERSION = b"quorate journal 1 "
 _HEADER_BYTES = 128
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
@@ -30,7 +31,10 @@ class MappedFile:
     """A locked `JournalFile`. Its header says in which boot and in which inode it was written."""
 
     def __init__(self, path: Path, descriptor: int) -> None:
-        self.is_original = os.pread(descriptor, _HEADER_BYTES, 0) == _header_for(descriptor)
+        header = os.pread(descriptor, _HEADER_BYTES, 0)
+        if not header.startswith(_VERSION):
+            raise OSError("only a proxy of another version can read this journal")
+        self.is_original = header == _header_for(descriptor)
         self._path, self._descriptor = path, descriptor
         self._memory = mmap.mmap(descriptor, 0)
 
@@ -92,8 +96,7 @@ class JournalFiles:
         with contextlib.suppress(OSError), self._opened_directory() as directory:
             for name in os.listdir(directory):  # noqa: PTH208 - the directory that was checked
                 if name.endswith(_SUFFIX):
-                    # A journal in use cannot be locked, and an empty file cannot be mapped.
-                    with contextlib.suppress(OSError, ValueError), _locked(name, directory) as file:
+                    with contextlib.suppress(OSError), _locked(name, directory) as file:
                         orphans.append(MappedFile(self._path / name, file))
         return orphans
 
@@ -128,5 +131,5 @@ def _check_private(descriptor: int) -> None:
 
 def _header_for(descriptor: int) -> bytes:
     status, boot_id = os.fstat(descriptor), _BOOT_ID.read_bytes().strip()
-    header = b"quorate journal 1 %s %d %d\n" % (boot_id, status.st_dev, status.st_ino)
+    header = _VERSION + b"%s %d %d\n" % (boot_id, status.st_dev, status.st_ino)
     return header.ljust(_HEADER_BYTES, b"\0")

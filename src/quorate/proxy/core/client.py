@@ -398,7 +398,7 @@ class ProxyClient:
             self._put_back(self.output.withdraw())
 
     def disconnected(self) -> None:
-        self.output.note_disconnect()
+        self._put_back(self.output.note_disconnect())
         self.input_ended()
         self._execute()
 

@@ -4,7 +4,6 @@ import enum
 from typing import Final, Protocol
 
 from quorate.client.core.pipelines.requests import LinkRequest, TakeRecord
-from quorate.proxy.core.links import LARGE_BYTES
 
 _KEEPALIVE_START = b">2\r\n+quorate-waiting\r\n+"
 _KEEPALIVE_BYTE = b"."
@@ -86,8 +85,6 @@ class ClientOutput:
 
     def count_buffers(self) -> int:
         size = self.unsent_bytes
-        if size <= LARGE_BYTES:  # the socket may send the rest without notifying the proxy
-            self._last_pop = None
         return size + len(self._held_pushes) if self._held_pushes else size
 
     def add_replies(self, replies: list[bytes], pops: list[LinkRequest]) -> int:
@@ -153,6 +150,8 @@ class ClientOutput:
 
     def close_sent_records(self) -> None:
         """Closes the records of the replies that the kernel has accepted, or that were dropped."""
+        if self._last_pop is not None and not self.unsent_bytes:
+            self._last_pop = None
         if self._unsent_records:
             sent_bytes = self._flushed_bytes + self._part_bytes - self.unsent_bytes
             while self._unsent_records and self._unsent_records[0][0] <= sent_bytes:
@@ -178,9 +177,18 @@ class ClientOutput:
             self._is_reading = reads
             self._socket.set_reading(reads=reads)
 
-    def note_disconnect(self) -> None:
-        self._state = _DISCONNECTED
+    def note_disconnect(self) -> list[LinkRequest]:
+        """Returns the pops that must be put back, because the socket has dropped their replies.
+
+        Only the last reply can be put back, because keeping every request would double the buffer
+        size.
+        """
+        pops = [] if self._last_pop is None or self.unflushed_pops else [self._last_pop]
+        if pops and self._unsent_records and self._unsent_records[-1][1] is pops[0].records:
+            self._unsent_records.pop()  # its put-back continues the records
+        self._state, self._last_pop = _DISCONNECTED, None
         self.close_sent_records()
+        return pops
 
     def withdraw(self) -> list[LinkRequest]:
         """Drops the unflushed output and all later output. Returns its takes, newest first."""
@@ -204,16 +212,11 @@ class ClientOutput:
             self._socket.finish()
 
     def abort(self) -> list[LinkRequest]:
-        """Closes the connection immediately. Returns the pops that must be put back.
-
-        Of the flushed replies, only the last can be put back, because keeping every request
-        would double the buffer size.
-        """
-        pops = self.withdraw() if self.unflushed_pops else self._unsent_pops()
-        if pops and self._unsent_records and self._unsent_records[-1][1] is pops[0].records:
-            self._unsent_records.pop()  # its put-back continues the records
+        """Closes the connection immediately. Returns the pops that must be put back."""
+        self.close_sent_records()
+        pops = self.withdraw() if self.unflushed_pops else []
         if self.is_connected:
-            self.note_disconnect()
+            pops += self.note_disconnect()
             self._socket.abort()
         return pops
 
@@ -221,8 +224,4 @@ class ClientOutput:
     def would_lose_elements(self) -> bool:
         """Whether `abort` would drop popped elements that it cannot return."""
         sent_bytes = self._flushed_bytes + self._part_bytes - self.unsent_bytes
-        return sent_bytes < self._pop_ends[0 if self._unsent_pops() else 1]
-
-    def _unsent_pops(self) -> list[LinkRequest]:
-        pop = self._last_pop
-        return [pop] if pop is not None and self.unsent_bytes > LARGE_BYTES else []
+        return sent_bytes < self._pop_ends[1 if self._last_pop is None else 0]

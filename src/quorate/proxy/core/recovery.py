@@ -101,9 +101,7 @@ class Recovery:
                 by_user.setdefault(record.user, []).append(record)
         for user, own in by_user.items():
             self._started.update(own)
-            keys = keys_to_guard([each.command for each in own])
-            self._undelivered.begin(keys)
-            self._advance(self._recover(self._logins[user], own, keys), None)
+            self._advance(self._recover(self._logins[user], own), None)
 
     def _give_up(self, count: int, why: object) -> None:
         if count:
@@ -129,10 +127,12 @@ class Recovery:
 
         self._links.for_data.get(request.profile).submit(DriverCall(request, None, ended))
 
-    def _recover(self, login: Profile, records: list[Record], keys: list[bytes]) -> _Steps:
+    def _recover(self, login: Profile, records: list[Record]) -> _Steps:
         """If a request fails, as after a change of the password, the records wait again."""
+        self._undelivered.guard(keys := keys_to_guard([each.command for each in records]))
         probe = LinkRequest([[b"DBSIZE"]], FREELY, login)  # identifies the cluster
         result, pin = (yield probe), self._links.route.pin
+        self._undelivered.begin([])  # only now, so that a stop does not wait for an outage to end
         is_rejected = type(result) is NoRouteError and type(result.refusal) is AuthenticationError
         if is_rejected and self._logins.get(user_of(login)) is login:
             del self._logins[user_of(login)]

@@ -364,6 +364,9 @@ class Undelivered:
     def begin(self, keys: list[bytes]) -> None:
         """Guards these keys, and keeps the proxy from being idle, until `settle`."""
         self._unsettled += 1
+        self.guard(keys)
+
+    def guard(self, keys: list[bytes]) -> None:
         self._guarded_keys.update(keys)
 
     def settle(self, keys: list[bytes]) -> None:
