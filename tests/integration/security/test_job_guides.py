@@ -112,7 +112,7 @@ def test_django_settings_take_the_production_url(cluster, monkeypatch):
             names_in(blocks("celery", "python", "Django")[0]), namespace="CELERY"
         )
         with app.connection_for_write() as broker:
-            assert broker.default_channel.visibility_timeout == 30
+            assert broker.default_channel.client.exists("celery-missing") == 0
         assert app.backend.get_state("some-task") == "PENDING"
         assert "quoting" not in app.bugreport()
 
