@@ -65,6 +65,20 @@ def block(task, name, retries=0, fails=False):
     assert not fails
     return name
 
+@app.task(name="wait")
+def wait(name):
+    "Like `block`, but lets other greenlets run."
+    record("start", name)
+    while not os.path.exists(name):
+        time.sleep(0.02)
+
+@app.task(name="hold_gil")
+def hold_gil(name, seconds):
+    record("start", name)
+    while seconds:
+        seconds = ctypes.PyDLL(None).sleep(seconds)
+    record("end", name)
+
 @app.task(name="delegate")
 def delegate(name, how):
     if how == "group":

@@ -141,6 +141,8 @@ NAMES = (
     Name("revoked", _STATE),
     Name("maybe_shutdown()", _STATE),
     Name("task_ready(request)", _STATE),
+    Name("task_consumer", used_by="celery.worker.consumer.tasks"),
+    Name("semaphore", used_by="celery.worker.components"),
     Name("max_concurrency", used_by="celery.worker.components"),
     Name("_localized", "celery.app.trace", used_by="celery.app.trace"),
     # Celery's pools
@@ -156,6 +158,7 @@ NAMES = (
     Name("_pool", used_by="celery.concurrency.prefork"),
     Name("prefork-timer-shutdown", used_by="celery.concurrency.prefork", since=(5, 6, 1)),
     Name("_flush_writer(proc, writer)", f"{_CHILDREN}:AsynPool"),
+    Name("outbound_buffer", used_by=_CHILDREN),
     Name("_active_writers", used_by=_CHILDREN),
     Name("_cache", used_by=_CHILDREN),
     Name("_write_to", used_by=_CHILDREN),

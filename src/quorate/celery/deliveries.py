@@ -25,6 +25,7 @@ from kombu.utils.compat import detect_environment
 from quorate.celery.acknowledgements import LateAcknowledgements
 from quorate.celery.batches import Batches, BatchSize
 from quorate.celery.leases import LeaseKeeper
+from quorate.celery.options import this_process
 from quorate.celery.prefork import wait_for_acknowledgements
 from quorate.celery.records import MalformedError, decode_for_delivery
 from quorate.celery.unacked import Take, UnackedMessages, compact_json, log
@@ -61,8 +62,19 @@ class Deliveries(kombu_redis.QoS):
             # With a timeout, the thread can also stop during an outage.
             options = self.channel.pool_options() | {"retry_timeout": RETRY_TIMEOUT_S}
             connect = partial(UnackedMessages, self.channel, options)
-            self._keeper = LeaseKeeper(self.unacked, connect, timeout_s=self.visibility_timeout)
+            configured = self.channel.connection.client.transport_options
+            self._keeper = LeaseKeeper(
+                self.unacked,
+                connect,
+                timeout_s=self.visibility_timeout,
+                is_default="visibility_timeout" not in configured,
+                is_prefork=_feeds_children(self.channel),
+            )
         return self._keeper
+
+    def is_redelivered(self, message: Any) -> bool:
+        """Whether this consumer was presumed dead, so that it must not start the message's task."""
+        return self.start_keeper().is_redelivered(message.delivery_tag, self.unacked)
 
     def note_request(self, request: Any, consumer: Any) -> None:
         """Learns how a worker is going to run a delivered task."""
@@ -89,12 +101,13 @@ class Deliveries(kombu_redis.QoS):
     def take(self, queues: list[str], strategy: type, ticket: int) -> None:
         """Adds the next messages, if there are any, to `undelivered`."""
         size = self.batches.next_size(self.can_consume_max_estimate())
+        mark = self.start_keeper().tag_mark
         if size.most > 1 and strategy in _TAKES_TURNS:
             with suppress(redis.ResponseError):  # a single message may still fit into memory
-                self._take(Take(queues, size, takes_turns=_TAKES_TURNS[strategy]), ticket)
+                self._take(Take(queues, size, mark, takes_turns=_TAKES_TURNS[strategy]), ticket)
                 return
         count = min(size.most, 1)
-        self._take(Take(queues, BatchSize(count, count), takes_turns=False), ticket)
+        self._take(Take(queues, BatchSize(count, count), mark, takes_turns=False), ticket)
 
     def _take(self, take: Take, ticket: int) -> None:
         keeper, late = self.start_keeper(), self._late
@@ -145,7 +158,7 @@ class Deliveries(kombu_redis.QoS):
             except redis.ResponseError as error:  # this may be the only copy
                 log.warning("cannot record a task, so a worker crash would lose it: %s", error)
                 self._unrecorded[delivery_tag] = record
-            keeper.hold(delivery_tag)
+            keeper.hold(delivery_tag, is_shared=True)
         virtual.QoS.append(self, message, delivery_tag)
 
     # ------------------------------------------------------------------ settling
@@ -213,6 +226,15 @@ class Deliveries(kombu_redis.QoS):
         self._unrecorded.pop(tag, None)
         if tag in self._delivered:
             virtual.QoS.ack(self, tag)
+
+
+def _feeds_children(channel: Any) -> bool:
+    """Whether a prefork worker gets its tasks from this channel. Only that pool has a semaphore."""
+    consumer: Any = getattr(this_process.worker, "consumer", None)
+    tasks = getattr(consumer, "task_consumer", None)
+    return bool(
+        tasks and tasks.channel is channel and consumer.hub and consumer.pool.uses_semaphore
+    )
 
 
 def _eta_s(headers: Any) -> float:

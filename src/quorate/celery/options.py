@@ -16,7 +16,7 @@ class _Process:
     """Learns from Celery whether this process belongs to a worker."""
 
     def __init__(self) -> None:
-        self._worker: Any = None  # Celery's `WorkController`, which forked children inherit
+        self.worker: Any = None  # Celery's `WorkController`, which forked children inherit
         self._starting_pid: int | None = None
         signals.worker_init.connect(self._on_start)
         signals.worker_ready.connect(self._on_ready)
@@ -24,10 +24,10 @@ class _Process:
     @property
     def is_worker(self) -> bool:
         """Whether a worker is running. A process, such as a test, may outlive its worker."""
-        if self._worker is None:
+        if self.worker is None:
             # A spawned child may import this module after all signals, when a task first needs it.
             return bool(trace._localized)  # noqa: SLF001 - filled in every process that runs tasks
-        return bool(getattr(self._worker.blueprint, "state", None) != bootsteps.TERMINATE)
+        return bool(getattr(self.worker.blueprint, "state", None) != bootsteps.TERMINATE)
 
     @property
     def is_starting_worker(self) -> bool:
@@ -35,7 +35,7 @@ class _Process:
         return self._starting_pid == os.getpid() and self.is_worker
 
     def _on_start(self, sender: object, **_: object) -> None:
-        self._worker, self._starting_pid = sender, os.getpid()
+        self.worker, self._starting_pid = sender, os.getpid()
 
     def _on_ready(self, **_: object) -> None:
         self._starting_pid = None

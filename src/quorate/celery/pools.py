@@ -12,6 +12,9 @@ An exception anywhere else reaches the worker's main loop. The worker then close
 returns all its tasks.
 
 These corrections use only Celery's own way to settle a task, so they work with any broker.
+
+A worker that was frozen may hold tasks that have been redelivered. So it checks each task at the
+last moment: when a local pool starts it, or before the prefork pool sends it to a child.
 """
 
 # Celery's requests and pools have no types.
@@ -25,12 +28,14 @@ from functools import partial
 from typing import Any, NoReturn
 
 from billiard.einfo import ExceptionInfo
+from billiard.pool import ApplyResult
 from celery import signals
 from celery.concurrency import prefork, solo, thread
 from celery.exceptions import TaskRevokedError, WorkerShutdown, WorkerTerminate
 from celery.worker import state as worker_state
 from celery.worker.request import Request
 
+from quorate.celery.deliveries import Deliveries
 from quorate.celery.unacked import log
 
 RETURN_PAUSE_S = 1.0
@@ -62,6 +67,16 @@ def _return_to_queue(request: Any) -> None:
     elif not (request.acknowledged or request._already_cancelled):  # noqa: SLF001
         log.error("task %s has ended without an outcome, and returns to its queue", request.id)
         request.reject(requeue=True)
+
+
+def _drop_if_redelivered(request: Any) -> bool:
+    deliveries = getattr(getattr(request.message, "channel", None), "qos", None)
+    if isinstance(deliveries, Deliveries) and deliveries.is_redelivered(request.message):
+        log.warning("skipping task %s: it was redelivered while its lease was overdue", request.id)
+        worker_state.task_ready(request)
+        request.reject(requeue=False)
+        return True
+    return False
 
 
 def _call(request: Any, handler: Callable[..., object], *arguments: Any) -> None:
@@ -145,7 +160,7 @@ class _LocalRun(_Run):
             worker_state.maybe_shutdown()
         except SystemExit:
             return
-        if self._pool.active:
+        if self._pool.active and not _drop_if_redelivered(self._request):
             self._is_running = True
             _call(self._request, self._handlers["accept_callback"], *arguments)
 
@@ -179,8 +194,21 @@ class _LocalRun(_Run):
             _settle(self._request, has_outcome=is_final)
 
 
-def _correct_pool(pool: Any) -> None:
-    celery_apply = pool.on_apply
+def _drop_unsent_jobs(worker: Any) -> None:
+    """Runs before each poll of the event loop, after which the pool may send its waiting jobs."""
+    unsent = worker.pool._pool.outbound_buffer  # noqa: SLF001
+    while dropped := [
+        job for job in unsent if hasattr(job, "request") and _drop_if_redelivered(job.request)
+    ]:
+        for job in dropped:
+            unsent.remove(job)
+            job.discard()
+            worker.controller.semaphore.release()  # this may add the next job
+
+
+def _correct_pool(worker: Any) -> None:
+    pool = worker.pool
+    celery_apply, on_tick = pool.on_apply, partial(_drop_unsent_jobs, worker)
     is_local = pool.is_green or isinstance(pool, solo.TaskPool | thread.TaskPool)
 
     def apply(target: Any, *arguments: Any, **options: Any) -> Any:
@@ -198,6 +226,9 @@ def _correct_pool(pool: Any) -> None:
             options["callback"], options["error_callback"] = run.on_outcome, run.on_error
         result = celery_apply(target, *arguments, **options)
         _on_way_to_pool.set(None)
+        if worker.hub is not None and isinstance(result, ApplyResult):
+            result.request = request
+            worker.hub.on_tick.add(on_tick)
         return result
 
     pool.on_apply = apply
@@ -216,7 +247,7 @@ def _terminate_worker(*_: object) -> NoReturn:
 def _watch_request(sender: Any, request: Any, **_: object) -> None:
     if sender.pool not in _corrected_pools:
         _corrected_pools.add(sender.pool)
-        _correct_pool(sender.pool)
+        _correct_pool(sender)
     if isinstance(request, Request):  # a custom strategy may announce something else
         request.execute_using_pool = partial(_submit, request, request.execute_using_pool)
 

@@ -52,6 +52,8 @@ MAX_REQUEUED = 32
 """The most messages that are in memory at one time on their way back to their queues."""
 MAX_REQUEUED_BYTES = 512 * 1024
 """If those messages are larger in total, each gets a transaction of its own."""
+MAX_LISTED = 10_000
+"""The most leases that one read returns."""
 NO_TICKET = -1
 """Replaces a node's ticket if the consumer has not waited."""
 ROUNDS_EXPIRY_S = 7 * 24 * 3600
@@ -98,7 +100,17 @@ for n = 1, math.min(most + 0, count) do
 end
 return {records, backlog - #records}"""
 _RENEW = """#!lua flags=allow-oom
-redis.call('ZADD', KEYS[2], 'XX', unpack(ARGV))"""
+redis.call('ZADD', KEYS[2], 'XX', unpack(ARGV))
+local gone = {}
+for i = 2, #ARGV, 2 do
+  if not redis.call('ZSCORE', KEYS[2], ARGV[i]) then gone[#gone + 1] = ARGV[i] end
+end
+return gone"""
+_BACKDATE = """#!lua flags=allow-oom
+for i = 3, #ARGV do
+  local due = redis.call('ZSCORE', KEYS[2], ARGV[i])
+  if due and due + 0 <= ARGV[1] + 0 then redis.call('ZADD', KEYS[2], ARGV[2], ARGV[i]) end
+end"""
 _CLAIM = """#!lua flags=allow-oom
 local due_by, new_due, count = unpack(ARGV)
 local tags = redis.call('ZRANGE', KEYS[2], '-inf', due_by, 'BYSCORE', 'LIMIT', 0, count)
@@ -163,9 +175,11 @@ class Take:
         takes_turns: whether the queues alternate. Otherwise each is emptied before the next.
     """
 
-    def __init__(self, queues: Sequence[str], size: BatchSize, *, takes_turns: bool) -> None:
+    def __init__(
+        self, queues: Sequence[str], size: BatchSize, mark: str, *, takes_turns: bool
+    ) -> None:
         self.queues, self.size, self.takes_turns = queues, size, takes_turns
-        self.tag_prefix = uuid.uuid4().hex
+        self.tag_prefix = mark + uuid.uuid4().hex
         self.tags = [f"{self.tag_prefix}{number}" for number in range(1, size.most + 1)]
 
 
@@ -266,9 +280,10 @@ class UnackedMessages:
         except redis.ResponseError as error:
             log.error("dropping a task that cannot be stored (%s): %.1000r", error, record)  # noqa: TRY400
 
-    def renew(self, due_times_s: Iterable[tuple[float, str]]) -> None:
-        """Stores when the next renewal of each tag is due, unless its record is gone."""
-        self._send([self._script(_RENEW, (), *chain.from_iterable(due_times_s))])
+    def renew(self, due_times_s: Iterable[tuple[float, str]]) -> set[str]:
+        """Stores when the next renewal of each tag is due. Returns the tags that are gone."""
+        (gone,) = self._send([self._script(_RENEW, (), *chain.from_iterable(due_times_s))])
+        return {tag.decode() for tag in gone}
 
     def remove(self, tags: Sequence[str]) -> None:
         """Deletes messages for good."""
@@ -288,6 +303,17 @@ class UnackedMessages:
         return bool(
             self._client.zrange(self._index, "-inf", due_by_s, byscore=True, offset=0, num=1)
         )
+
+    def list_overdue(self, since_s: float, due_by_s: float) -> list[tuple[str, float]]:
+        """Returns the first tags whose renewals were due in this period, with their scores."""
+        found = self._client.zrange(
+            self._index, since_s, due_by_s, byscore=True, offset=0, num=MAX_LISTED, withscores=True
+        )
+        return [(tag.decode(), due_s) for tag, due_s in found]
+
+    def backdate(self, tags: Sequence[str], *, due_by_s: float, new_due_s: float) -> None:
+        """Lowers the scores of those tags that have not been renewed beyond `due_by_s`."""
+        self._send([self._script(_BACKDATE, (), due_by_s, new_due_s, *tags)])
 
     def claim_overdue(self, *, due_by_s: float, new_due_s: float) -> list[str]:
         """Returns some overdue tags, and postpones them so that other callers get other tags."""
