@@ -2,10 +2,11 @@
 
 from typing import Any
 
-from quorate.client.connection.access import Access, tls_problem
+from quorate.client.connection.access import Access
 from quorate.client.connection.blocking import BlockingConnection
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.net.connecting import connect_blocking
+from quorate.runtime.tls.failures import tls_problem
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import ReplyParser
 from quorate.wire.resp_limits import ReplyLimits

@@ -15,7 +15,7 @@ from quorate.protocol.integers import fits_64_bits
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_limits import ReplyLimits
-from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies, read_number
+from quorate.wire.resp_patterns import SMALL_REPLIES, read_number, small_replies
 from quorate.wire.resp_reply import array_header, encode_bulk
 
 ReceivedReply: TypeAlias = (
@@ -190,7 +190,7 @@ class ReplyParser:
         """
         array, end, count = self._open[-1], position, 0
         while array.missing - count > SMALL_REPLIES:
-            run = match_small_replies(data, end)
+            run = small_replies().match(data, end)
             if run is None or run.end() > limit:
                 break
             end, count = run.end(), count + SMALL_REPLIES

@@ -12,11 +12,13 @@ https://github.com/python/cpython/issues/106052.)
 """
 
 import re
+from functools import cache
 
 from quorate.wire.errors import ProtocolError
 
 SMALL_BULK_BYTES = 99
 """The longest bulk string that counts as small."""
+SMALL_REPLIES = 64
 MAX_NUMBER_LINE_BYTES = 32
 """Enough for any 64-bit number. A longer line is rejected without waiting for its end."""
 
@@ -61,9 +63,8 @@ def _bulk_lengths(prefix: str = "") -> str:
     return f"(?:{'|'.join(alternatives)})"
 
 
-SMALL_REPLIES = 64
-_small_reply = rf"\${_bulk_lengths()}|:(?:0|-?[1-9][0-9]{{0,17}})|\+OK|\$-1"
-match_small_replies = re.compile(
-    rf"(?:(?:{_small_reply})\r\n){{{SMALL_REPLIES}}}".encode(), re.DOTALL
-).match
-"""Matches `SMALL_REPLIES` replies in a row, each a small bulk string, an integer, OK or null."""
+@cache  # compiling takes milliseconds, and most clients never need the pattern
+def small_replies() -> re.Pattern[bytes]:
+    """Returns the pattern for `SMALL_REPLIES` small bulk strings, integers, OKs or nulls."""
+    reply = rf"\${_bulk_lengths()}|:(?:0|-?[1-9][0-9]{{0,17}})|\+OK|\$-1"
+    return re.compile(rf"(?:(?:{reply})\r\n){{{SMALL_REPLIES}}}".encode(), re.DOTALL)

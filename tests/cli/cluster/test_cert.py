@@ -16,8 +16,9 @@ from quorate.admin.errors import CommandFailure
 from quorate.cli.cluster.cert import cert
 from quorate.cli.serve.options import ServeOptions, server_config
 from quorate.cli.serve.serve import serve
-from quorate.client.connection.access import client_context, read_password, tls_problem
+from quorate.client.connection.access import client_context, read_password
 from quorate.runtime.tls.contexts import load_contexts
+from quorate.runtime.tls.failures import tls_problem
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.server.ports.node_tls import NodeTls
 

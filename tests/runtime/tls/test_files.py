@@ -28,9 +28,9 @@ from tests.runtime.tls.pki import (
 )
 
 import quorate.asyncio
-from quorate.client.connection.access import client_context, tls_problem
+from quorate.client.connection.access import client_context
 from quorate.client.connection.environment import tls_files
-from quorate.runtime.tls.failures import describe_failure
+from quorate.runtime.tls.failures import describe_failure, tls_problem
 from quorate.runtime.tls.session import TlsSession
 from quorate.runtime.tls_settings import CertificateError, TlsSettings
 from quorate.server.ports.node_tls import NodeTls

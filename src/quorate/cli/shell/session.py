@@ -13,7 +13,7 @@ from typing import Self, cast
 
 from quorate.admin.access_advice import with_advice
 from quorate.cli.shell.text import ShellReply, escape, reply_parser
-from quorate.client.connection.access import ANONYMOUS, Access, tls_problem
+from quorate.client.connection.access import ANONYMOUS, Access
 from quorate.client.connection.blocking import BlockingConnection
 from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.search import LOGIN_DELAY_US
@@ -22,6 +22,7 @@ from quorate.client.core.outages import advice_on
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.replies import ErrorReply, SimpleString
 from quorate.runtime.net.connecting import connect_blocking
+from quorate.runtime.tls.failures import tls_problem
 from quorate.wire.cluster_identity import IDENTITY_COMMAND, parse_identity_reply
 from quorate.wire.errors import ProtocolError
 

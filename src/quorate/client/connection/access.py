@@ -8,7 +8,6 @@ from pathlib import Path
 from quorate.client.core.urls import Urls
 from quorate.runtime.files.secret_files import SecretFileError, read_secret_file
 from quorate.runtime.files.text_files import TextError, decode_text
-from quorate.runtime.tls.failures import describe_to_client
 
 FilePath = str | os.PathLike[str]
 
@@ -153,8 +152,3 @@ def client_context(
 
 def _path(path: FilePath | None) -> Path | None:
     return None if path is None else Path(path)
-
-
-def tls_problem(error: BaseException | None) -> str:
-    """Returns why TLS with a node cannot work; empty if another attempt may succeed."""
-    return describe_to_client(error) if isinstance(error, ssl.SSLError) else ""

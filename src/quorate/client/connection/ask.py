@@ -10,11 +10,12 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from quorate.client.connection.access import ANONYMOUS, Access, tls_problem
+from quorate.client.connection.access import ANONYMOUS, Access
 from quorate.client.connection.asynchronous import AsyncConnection
 from quorate.client.core.errors import access_error_of
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
+from quorate.runtime.tls.failures import tls_problem
 from quorate.wire.cluster_identity import ClusterIdentity
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_client import ReceivedReply, encode_command

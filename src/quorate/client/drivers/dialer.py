@@ -5,11 +5,11 @@ import ssl
 from collections.abc import Callable
 from typing import NamedTuple, Self
 
-from quorate.client.connection.access import tls_problem
 from quorate.client.connection.blocking import BlockingConnection, ParserOfReplies
 from quorate.client.core.engine.interface import Arguments
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.net.connecting import connect, connect_blocking
+from quorate.runtime.tls.failures import tls_problem
 from quorate.wire.resp_client import ReplyParser
 
 

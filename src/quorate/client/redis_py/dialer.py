@@ -15,7 +15,6 @@ from typing import Any
 import redis
 import redis.asyncio
 
-from quorate.client.connection.access import tls_problem
 from quorate.client.connection.blocking import BlockingConnection
 from quorate.client.core.engine.interface import Arguments
 from quorate.client.core.errors import TlsError, access_error_of
@@ -24,6 +23,7 @@ from quorate.client.drivers.dialer import Dialed, Dialer
 from quorate.client.redis_py.errors import parse_error
 from quorate.protocol.addresses import is_loopback, parse_address
 from quorate.runtime.net.connecting import connect, connect_blocking
+from quorate.runtime.tls.failures import tls_problem
 
 
 class RedisPyDialer(Dialer):

@@ -19,7 +19,7 @@ from quorate.client.drivers.notices import MAX_KNOWN_CLUSTERS, outages_at
 from quorate.client.redis_py.copied_options import PoolOptions, unpacked
 from quorate.protocol.addresses import address_texts, is_bare_port, parse_servers
 from quorate.runtime.clock import wall_clock_ms
-from quorate.runtime.tls.loading import OMITTED_CHECKS, REQUIRED_CHECKS
+from quorate.runtime.tls.session import OMITTED_CHECKS, REQUIRED_CHECKS
 
 RETRY_TIMEOUT_S = 30.0
 SOCKET_TIMEOUT_S = 5.0

@@ -23,7 +23,7 @@ from quorate.protocol.overload import OVERLOADED, SLOW_WRITE
 from quorate.protocol.replies import UNDONE
 from quorate.protocol.status import ADOPTION_ADVICE, Quarantine
 from quorate.replica.outcomes import Completed, Report
-from quorate.wire.resp_patterns import SMALL_REPLIES, match_small_replies
+from quorate.wire.resp_patterns import SMALL_REPLIES, small_replies
 from quorate.wire.resp_reply import (
     OK,
     RespVersion,
@@ -203,7 +203,7 @@ def end_of_replies(data: bytes, end: int, missing: int) -> int:
     singly = 0  # lines until the next attempt to match many
     while missing:
         if not singly and missing >= SMALL_REPLIES:
-            run = match_small_replies(data, end)
+            run = small_replies().match(data, end)
             if run is not None:
                 end, missing = run.end(), missing - SMALL_REPLIES
                 continue

@@ -88,8 +88,10 @@ def describe_failure(error: ssl.SSLError) -> str:
     return _refusal(error, "node") or f"TLS has failed ({reason})"
 
 
-def describe_to_client(error: ssl.SSLError) -> str:
+def tls_problem(error: BaseException | None) -> str:
     """Returns why a client cannot use TLS with a server; empty if another attempt may succeed."""
+    if not isinstance(error, ssl.SSLError):
+        return ""
     if isinstance(error, ssl.SSLCertVerificationError):
         return _distrust(error, _ADVICE_TO_CLIENT)
     if _reason(error) in _NO_TLS:

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import NamedTuple, Self
 
 from quorate.runtime.files.secret_files import SecretFileError, read_secret_file
+from quorate.runtime.tls.session import OMITTED_CHECKS, REQUIRED_CHECKS
 from quorate.runtime.tls_settings import CertificateError
 
 _BOUNDARY = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]+)-----")
@@ -48,11 +49,6 @@ _MEANINGS = {
     ),
     "OPENSSH PRIVATE KEY": "a key for SSH",
 }
-
-REQUIRED_CHECKS = ssl.VERIFY_X509_PARTIAL_CHAIN
-"""An intermediate authority can be trusted without trusting its root."""
-OMITTED_CHECKS = ssl.VERIFY_X509_STRICT
-"""The default since Python 3.13. It rejects many CAs that were created with `openssl`."""
 
 _OTHER_KEY = {"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"}
 _TOO_WEAK = {

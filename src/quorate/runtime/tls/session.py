@@ -12,6 +12,11 @@ from typing import Any, Final
 
 from quorate.wire.peer_certificate import Certificate, Serial
 
+REQUIRED_CHECKS: Final = ssl.VERIFY_X509_PARTIAL_CHAIN
+"""An intermediate authority can be trusted without trusting its root."""
+OMITTED_CHECKS: Final = ssl.VERIFY_X509_STRICT
+"""The default since Python 3.13. It rejects many CAs that were created with `openssl`."""
+
 RECORD_BYTES: Final = 16 * 1024
 """The maximum plaintext size of one record (RFC 8446 §5.1).
 
