@@ -22,8 +22,6 @@ import time
 import weakref
 from typing import Any, NamedTuple
 
-from celery.worker import state as worker_state
-
 MAX_BATCH = 64
 MIN_BACKLOG_TAKES = 3
 MIN_BACKLOG_S = 0.02
@@ -117,4 +115,4 @@ class Batches:
         size = pool.limit if pool.is_green else pool.num_processes
         # An autoscaler adds processes only for tasks that the worker has taken.
         slots: int = self.worker.controller.max_concurrency or size
-        return slots - min(len(worker_state.reserved_requests), len(self.requests))
+        return slots - min(len(self.worker.controller.state.reserved_requests), len(self.requests))

@@ -34,7 +34,7 @@ from kombu.utils.compat import detect_environment
 from kombu.utils.uuid import uuid
 
 from quorate.celery.subscription import Inbox, Subscription
-from quorate.client.redis_py.blocking import ConnectionPool
+from quorate.client.redis_py.blocking_connection import ConnectionPool
 
 POLL_S = 0.05
 

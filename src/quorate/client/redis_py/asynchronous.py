@@ -5,8 +5,15 @@ from typing import Any, Self, cast
 import redis.asyncio
 
 from quorate.client.redis_py.async_connection import AsyncOnceConnection
-from quorate.client.redis_py.coordination import AsyncCoordination, take_clerk
-from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, OncePool, adopt, split_url, with_library
+from quorate.client.redis_py.coordination import AsyncCoordination
+from quorate.client.redis_py.pools import (
+    RETRY_TIMEOUT_S,
+    OncePool,
+    adopt,
+    split_url,
+    take_clerk,
+    with_library,
+)
 
 
 class ConnectionPool(OncePool, redis.asyncio.ConnectionPool):

@@ -4,23 +4,22 @@ from typing import Any, Self, cast
 
 import redis
 
-from quorate.client.redis_py.blocking_connection import BlockingOnceConnection
-from quorate.client.redis_py.coordination import Coordination, take_clerk
-from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, OncePool, adopt, split_url, with_library
+from quorate.client.redis_py.blocking_connection import (
+    BlockingOnceConnection,
+    ConnectionPool,
+    close_clerk,
+)
+from quorate.client.redis_py.coordination import Coordination
+from quorate.client.redis_py.pools import (
+    RETRY_TIMEOUT_S,
+    adopt,
+    split_url,
+    take_clerk,
+    with_library,
+)
 
 # host, port, db and password; a later positional argument may name the library
 _USUAL_ARGUMENTS = 4
-
-
-class ConnectionPool(OncePool, redis.ConnectionPool):
-    """A `redis.ConnectionPool` that makes even a plain `redis.Redis` work like `quorate.Redis`."""
-
-    _connection_type = BlockingOnceConnection
-
-    def close(self) -> None:
-        """Disconnects, releases the fenced locks of its clients, and closes their feeds."""
-        _close_clerk(self)
-        getattr(super(), "close", self.disconnect)()  # redis-py 5.0.0 has no `close`
 
 
 class BlockingConnectionPool(ConnectionPool, redis.BlockingConnectionPool):
@@ -59,7 +58,7 @@ class Redis(redis.Redis, Coordination):
     def close(self) -> None:
         """As in redis-py. Closing the pool also releases its fenced locks and closes its feeds."""
         if self._owns_pool:
-            _close_clerk(self.connection_pool)
+            close_clerk(self.connection_pool)
         super().close()
 
     def __del__(self) -> None:
@@ -80,8 +79,3 @@ class Redis(redis.Redis, Coordination):
         client = cast("Self", super().from_url(url, *arguments, **options | hosts))
         client.auto_close_connection_pool = True
         return client
-
-
-def _close_clerk(pool: object) -> None:
-    if (clerk := take_clerk(pool)) is not None:
-        clerk.close()

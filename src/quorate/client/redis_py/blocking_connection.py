@@ -1,4 +1,4 @@
-"""The connection class that replaces redis-py's own in the pools of `quorate.Redis`."""
+"""The connection class that replaces redis-py's own in `quorate.Redis`, and a pool of them."""
 
 import _thread
 import os
@@ -7,6 +7,8 @@ import sys
 import threading
 from collections.abc import Callable
 from typing import Any
+
+import redis
 
 from quorate.client.core.errors import ClerkError, NotExecutedError
 from quorate.client.core.pipelines.link import CommandLink
@@ -18,6 +20,7 @@ from quorate.client.drivers.notices import log
 from quorate.client.drivers.subscribers import SubscriberThread
 from quorate.client.redis_py.connection import OnceConnection
 from quorate.client.redis_py.copied_options import unpacked
+from quorate.client.redis_py.pools import OncePool, take_clerk
 from quorate.runtime.clock import monotonic_us
 
 STALLED_S = 10.0
@@ -226,3 +229,19 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
         bell.clear()  # first, so that no ring from the subscriber's thread is lost
         if len(self._replies) > 1 or (subscriber is not None and subscriber.wait(0)):
             bell.ring()
+
+
+class ConnectionPool(OncePool, redis.ConnectionPool):
+    """A `redis.ConnectionPool` that makes even a plain `redis.Redis` work like `quorate.Redis`."""
+
+    _connection_type = BlockingOnceConnection
+
+    def close(self) -> None:
+        """Disconnects, releases the fenced locks of its clients, and closes their feeds."""
+        close_clerk(self)
+        getattr(super(), "close", self.disconnect)()  # redis-py 5.0.0 has no `close`
+
+
+def close_clerk(pool: object) -> None:
+    if (clerk := take_clerk(pool)) is not None:
+        clerk.close()

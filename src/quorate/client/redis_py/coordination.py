@@ -13,31 +13,25 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 from quorate.client.clerk.asynchronous import AsyncClerk
 from quorate.client.clerk.base import clerk_on
 from quorate.client.clerk.blocking import Clerk
+from quorate.client.redis_py.pools import CLERK_ATTRIBUTE
 from quorate.wire.resp_client import ReplyParser
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
-
-_ATTRIBUTE = "_quorate_clerk"  # the attribute that stores the Clerk on a pool of any class
-
-
-def take_clerk(pool: Any) -> Any:
-    """Removes a pool's Clerk and returns it, or None. The next use makes a new one."""
-    return vars(pool).pop(_ATTRIBUTE, None)
 
 
 def _clerk_of(client: Any, *, uses_keys: bool) -> Any:
     pool = client.connection_pool
     if uses_keys and (database := int(pool.connection_kwargs.get("db") or 0)):
         raise ValueError(f"feeds and fenced transactions need database 0, not {database}")
-    if (clerk := vars(pool).get(_ATTRIBUTE)) is not None:
+    if (clerk := vars(pool).get(CLERK_ATTRIBUTE)) is not None:
         return clerk
     connection = pool.connection_class(**pool.connection_kwargs)
     profile = connection.route.profile._replace(database=0, protocol=2)
     route = connection.route._replace(profile=profile)
     kind = AsyncClerk if isinstance(client, AsyncCoordination) else Clerk
     clerk = clerk_on(kind, route, connection.dialer.with_parser(ReplyParser))
-    return vars(pool).setdefault(_ATTRIBUTE, clerk)
+    return vars(pool).setdefault(CLERK_ATTRIBUTE, clerk)
 
 
 def _offer(

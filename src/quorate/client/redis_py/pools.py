@@ -24,6 +24,7 @@ from quorate.runtime.tls.session import OMITTED_CHECKS, REQUIRED_CHECKS
 RETRY_TIMEOUT_S = 30.0
 SOCKET_TIMEOUT_S = 5.0
 """Replaces a `socket_timeout` of None, with which a call would wait for a frozen node forever."""
+CLERK_ATTRIBUTE = "_quorate_clerk"  # it stores the Clerk of `coordination` on a pool of any class
 
 _SEVERAL_HOSTS = re.compile(r"(\w+://(?:[^/?#]*@)?)([^/?#@]*,[^/?#@]*)([/?#].*|)")
 _CUT_PASSWORD = re.compile(r"\w+://[^/?#@:]*:[^/?#@]*([/#][^?]*|\?[^=]*)@")
@@ -53,6 +54,11 @@ class OncePool:
         """As in redis-py; the URL may have several nodes: `redis://db1:7001,db2:7001/0`."""
         url, hosts = split_url(url)
         return cast("Self", super().from_url(url, **options | hosts))  # type: ignore[misc]
+
+
+def take_clerk(pool: Any) -> Any:
+    """Removes a pool's Clerk and returns it, or None. The next use makes a new one."""
+    return vars(pool).pop(CLERK_ATTRIBUTE, None)
 
 
 def adopt(pool: Any, connection_class: type[Any], retry_timeout: float | None) -> None:
