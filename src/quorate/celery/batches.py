@@ -110,9 +110,11 @@ class Batches:
         """The result is negative while prefetched tasks wait."""
         if self.worker is None:
             return 1
+        from celery.worker import state as worker_state  # noqa: PLC0415 - not for a sender
+
         pool = self.worker.pool
         # In Celery 5.6, the `num_processes` of the gevent pool counts only the busy greenlets.
         size = pool.limit if pool.is_green else pool.num_processes
         # An autoscaler adds processes only for tasks that the worker has taken.
         slots: int = self.worker.controller.max_concurrency or size
-        return slots - min(len(self.worker.controller.state.reserved_requests), len(self.requests))
+        return slots - min(len(worker_state.reserved_requests), len(self.requests))

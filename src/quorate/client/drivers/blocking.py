@@ -25,10 +25,9 @@ import threading
 import weakref
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from quorate.client.connection.blocking import BlockingConnection
-from quorate.client.core.clerk.operations import Operation, Plan
 from quorate.client.core.engine.deadlines import NEVER, deadline_after
 from quorate.client.core.engine.interface import Connect, DriverCall
 from quorate.client.core.errors import ClerkError
@@ -41,6 +40,9 @@ from quorate.client.drivers.notices import log_outages
 from quorate.client.drivers.own_delay import DialingThread
 from quorate.client.drivers.sockets import CoreT, SocketDriver
 from quorate.runtime.clock import monotonic_us
+
+if TYPE_CHECKING:
+    from quorate.client.core.clerk.operations import Operation, Plan
 
 Result = TypeVar("Result")
 
@@ -93,7 +95,7 @@ class BlockingDriver(SocketDriver[CoreT]):
         self._discarded: list[BlockingConnection] = []  # closed once no thread polls them
         self._has_background_thread = False
 
-    def execute(self, operation: Operation[Result], timeout: float | None) -> Result:
+    def execute(self, operation: "Operation[Result]", timeout: float | None) -> Result:
         """Returns the result of a Clerk's operation, or raises its error."""
         deadline = None if timeout is None else deadline_after(timeout, monotonic_us())
         call = DriverCall(operation, deadline)
@@ -414,7 +416,7 @@ def leave_call(caller: BlockingCaller) -> None:
         link.wait_until_put_back(deadline)
 
 
-def run_plan(plan: Plan[Result], execute: Callable[[Operation[Any]], object]) -> Result:
+def run_plan(plan: "Plan[Result]", execute: "Callable[[Operation[Any]], object]") -> Result:
     try:
         operation = next(plan)
         while True:
