@@ -34,11 +34,18 @@ def version_of(checkout: Path) -> str:
 
 
 def _write_metadata(sources: Path) -> Path:
-    """Returns a folder for the import path, without which the installed version is reported."""
+    """Returns a folder for the import path, with the version and the entry points for Celery."""
     version = version_of(sources)
     folder = BUILD / "versions" / version / "quorate.dist-info"
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "METADATA").write_text(f"Name: quorate\nVersion: {version}\n")
+    project = tomllib.loads((sources / "pyproject.toml").read_text())["project"]
+    lines = (
+        f"[{group}]\n{name} = {target}\n"
+        for group, targets in project.get("entry-points", {}).items()
+        for name, target in targets.items()
+    )
+    (folder / "entry_points.txt").write_text("".join(lines))
     return folder.parent
 
 

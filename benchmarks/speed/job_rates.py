@@ -4,10 +4,10 @@
         [--beside Redis|PostgreSQL] [--directory build/run/job-rates] [celery celery-backlog ...]
 
 Each server and the application have their own network namespace, with a round trip of 1 ms between
-any two. Celery uses `quorate.celery`, and the other libraries use a proxy on the application's
-host. Their list of nodes starts with a follower. With `--against`, another version of the nodes,
-the proxy and `quorate.celery` replaces Redis and PostgreSQL, unless `--beside` keeps them. The logs
-stay in the directory.
+any two. Celery uses `quorate.celery`, except in `celery-proxy`. That row and the other libraries
+use a proxy on the application's host. Their list of nodes starts with a follower. With `--against`,
+another version of the nodes, the proxy and `quorate.celery` (since 0.7.0) replaces Redis and
+PostgreSQL, unless `--beside` keeps them. The logs stay in the directory.
 
 Jobs do nothing. All systems for one library run together, and take turns. They get the same batch
 of jobs, which takes the slowest system about `--seconds`. A turn measures:
@@ -49,10 +49,10 @@ These settings are not the defaults:
   libraries send no `WAIT`. No TLS and no password.
 * PostgreSQL: one standby, `synchronous_standby_names=*`, and the C locale. No TLS and no password.
 * Celery: one prefork worker with 4 children, `task_acks_late`, `task_reject_on_worker_lost`, and a
-  `visibility_timeout` of 30 s, on every system. These are the guide's settings without its result
-  backend. `celery-results` adds the backend; nobody reads the results. `celery-prefetch-1` changes
-  the prefetch multiplier from its default of 4. `celery-events` adds the backend and
-  `worker_send_task_events`. `celery-burst` has 3 workers with 2 children each.
+  `visibility_timeout` of 30 s, on every system. `celery-defaults` and `celery-proxy` have none of
+  these three settings. `celery-results` adds the result backend; nobody reads the results.
+  `celery-prefetch-1` changes the prefetch multiplier from its default of 4. `celery-events` adds
+  the backend and `worker_send_task_events`. `celery-burst` has 3 workers with 2 children each.
 * RQ: 4 workers with `--quiet` and `result_ttl=0`. They are `SimpleWorker`s, because the default
   class forks for each job, which would hide everything else.
 * Sidekiq: one worker with 10 threads, which logs only warnings.
@@ -136,6 +136,10 @@ LIBRARIES = {
     ),
     "celery-scheduled": _celery("Celery with scheduled tasks")._replace(load="scheduled"),
     "celery-prefetch-1": _celery("Celery with prefetch multiplier 1", prefetch_multiplier=1),
+    "celery-defaults": _celery("Celery with default settings", "JOBS_DEFAULTS=1"),
+    "celery-proxy": _celery(
+        "Celery with default settings and its own transport", "JOBS_DEFAULTS=1"
+    )._replace(has_transport=False),
     "rq": Library(
         "RQ",
         (*PYTHON, _RQ),

@@ -106,6 +106,7 @@ def deployed_or_skipped(name, system, directory):
     ("name", "system"),
     [
         ("celery-events", Quorate),
+        ("celery-proxy", Quorate),
         ("rq", Quorate),
         ("sidekiq", Quorate),
         ("bullmq-32", Quorate),

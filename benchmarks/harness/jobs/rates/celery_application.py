@@ -1,4 +1,4 @@
-"""Celery with the settings from its guide.
+"""Celery, which acknowledges late unless `JOBS_DEFAULTS` keeps its default settings.
 
 Only `JOBS_RESULTS` enables the result backend, and `JOBS_EVENTS` enables task events. This program
 is the producer. With the argument `monitor`, it receives the events instead, as Flower does.
@@ -25,23 +25,21 @@ from celery.worker.request import Request
 _TASK_EVENTS = {"task-received", "task-started", "task-succeeded"}
 
 app = celery.Celery("jobs")
-app.conf.task_acks_late = True
-app.conf.task_reject_on_worker_lost = True
-app.conf.broker_transport_options = {"visibility_timeout": 30}
+app.conf.broker_transport_options = {}
+if "JOBS_DEFAULTS" not in os.environ:
+    app.conf.task_acks_late = True
+    app.conf.task_reject_on_worker_lost = True
+    app.conf.broker_transport_options["visibility_timeout"] = 30
 # Only the way of connecting may depend on the system.
 if CLIENT == "Sentinel":
     app.conf.broker_url = backend = ";".join(f"sentinel://{server}" for server in SERVERS)
     app.conf.broker_transport_options["master_name"] = "mymaster"
     app.conf.result_backend_transport_options = {"master_name": "mymaster"}
+elif CLIENT == "proxy":
+    app.conf.broker_url = backend = f"redis://{LOGIN}@{SERVERS[0]}/0"
 else:
-    app.conf.broker_transport = "quorate.celery:Transport"
-    app.conf.broker_url = ";".join(f"rediss://{LOGIN}@{server}/0" for server in SERVERS)
-    backend = f"quorate.celery:Backend+{app.conf.broker_url}"
-    app.conf.broker_use_ssl = app.conf.redis_backend_use_ssl = {
-        "ssl_ca_certs": os.environ["JOBS_CA"],
-        "ssl_cert_reqs": "required",
-        "ssl_check_hostname": True,
-    }
+    first = f"quorate+rediss://{LOGIN}@{SERVERS[0]}/0?ssl_ca_certs={os.environ['JOBS_CA']}"
+    app.conf.broker_url = backend = first + "".join(f";rediss://{each}/0" for each in SERVERS[1:])
 if "JOBS_RESULTS" in os.environ:
     app.conf.result_backend = backend
 app.conf.worker_send_task_events = "JOBS_EVENTS" in os.environ
