@@ -1,4 +1,4 @@
-"""Lets a broker URL select Quorate's transport, as in `quorate+redis://db1:7001,db2:7001/0`.
+"""Lets a broker URL select Quorate's transport, as in `quorate+redis://db1:7001/0`.
 
 A URL can select only a transport that is in kombu's table of aliases, and kombu has no entry point
 for that table. It does load the entry points for serializers before Celery reads any URL. So this

@@ -5,9 +5,11 @@ import os
 import pickle
 import subprocess
 import sys
+from urllib.parse import urlsplit
 
 import pytest
 import redis
+from tests.client.test_celery_workers import EVENTLET, soak
 from tests.integration.job_workers import awaiting_results, jobs_module, worker
 from tests.support.eventually import HANG_S, eventually
 
@@ -19,7 +21,9 @@ HOSTS = "127.0.0.1:1,127.0.0.1:2,[::1]:3"
 URL = f"quorate+rediss://{LOGIN}@{HOSTS}/3?visibility_timeout=30&ssl_ca_certs=ca.crt"
 FIRST = URL.replace(HOSTS, "127.0.0.1:1")
 PLAIN = [f"redis://{LOGIN}@127.0.0.1:{port}/3" for port in (1, 2)]
+RECOMMENDED = f"{FIRST};rediss://127.0.0.1:2/3;rediss://[::1]:3/3"
 FORMS = {
+    "recommended": RECOMMENDED,
     "commas": URL,
     "one prefix": f"{FIRST};rediss://127.0.0.1:2;rediss://[::1]:3",
     "each prefix": ";".join(URL.replace(HOSTS, host) for host in HOSTS.split(",")),
@@ -52,15 +56,20 @@ def test_url_selects_the_transport_for_good(form):
     )
     broker = app.connection()
     clone, unpickled = app.connection().clone(), pickle.loads(pickle.dumps(app.connection()))
-    rebuilt = app.connection(broker.as_uri(include_password=True))
-    for each in (broker, clone, copy.copy(clone), unpickled, rebuilt):
+    for each in (broker, clone, copy.copy(clone), unpickled):
         for _ in HOSTS.split(","):
             assert type(each.transport) is Transport
-            assert each.as_uri(include_password=True) == URL
+            assert each.as_uri() == RECOMMENDED.replace(LOGIN, "shop:**")
+            assert each.as_uri(include_password=True) == FIRST.removeprefix("quorate+")  # Flower
             assert each.transport_options == options | {"visibility_timeout": 30}
             each.collect()  # as after a connection error
             each.maybe_switch_next()
     assert app.conf.broker_transport_options["visibility_timeout"] == 3600
+
+
+def test_urllib_parses_the_displayed_url():
+    shown = new_app(broker_url="quorate+redis://127.0.0.1:1,127.0.0.1:2").connection().as_uri()
+    assert urlsplit(shown).port == 1
 
 
 def test_read_and_write_urls_select_their_own_transports():
@@ -143,7 +152,9 @@ def test_connection_shows_no_password(form):
 
 
 @pytest.mark.parametrize("prefix", ["quorate+", "quorate.celery:Backend+"])
-@pytest.mark.parametrize("url", [";".join(PLAIN), URL.removeprefix("quorate+")])
+@pytest.mark.parametrize(
+    "url", [";".join(PLAIN), *(each.removeprefix("quorate+") for each in (URL, RECOMMENDED))]
+)
 def test_backend_shows_no_password(prefix, url):
     app = new_app(broker_url=URL, result_backend=prefix + url)
     assert "sesame" not in app.bugreport() + app.backend.as_uri()
@@ -179,6 +190,25 @@ def test_report_of_an_application_that_never_imports_quorate(tmp_path):
 def test_other_users_of_kombu_load_only_the_alias(tmp_path):
     modules = run(tmp_path, "-c", "import sys, kombu.serialization; print(*sys.modules)").split()
     assert [name for name in modules if name.startswith("quorate")] == ["quorate_kombu"]
+
+
+@pytest.mark.long
+@pytest.mark.processes
+@pytest.mark.parametrize("pool", ["gevent", *soak("prefork", "solo", "threads"), EVENTLET])
+def test_worker_with_only_the_url_can_fail_at_startup(tmp_path, pool):
+    """Celery loads a green pool's transport after `worker_init`, and the worker waited silently."""
+    source = """
+import celery
+app = celery.Celery(broker="quorate+redis://127.0.0.1:1/0?retry_timeout=0.2")
+app.conf.broker_connection_retry_on_startup = False
+"""
+    (tmp_path / "shop.py").write_text(source)
+    command = [sys.executable, "-m", "celery", "--app=shop", "worker", "-c1", f"--pool={pool}"]
+    done = subprocess.run(
+        command, cwd=tmp_path, capture_output=True, text=True, check=False, timeout=HANG_S
+    )
+    assert done.returncode == 1
+    assert "for 0.2 s" in done.stderr
 
 
 @pytest.mark.long

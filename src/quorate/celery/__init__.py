@@ -1,6 +1,6 @@
 """Celery's broker and result backend on the connections of `quorate.Redis`.
 
-    broker_url = result_backend = "quorate+redis://db1:7001,db2:7001,db3:7001/0"
+    broker_url = result_backend = "quorate+redis://db1:7001/0;redis://db2:7001/0"
 
 Celery imports this package for that URL; Quorate itself does not need Celery.
 

@@ -147,9 +147,13 @@ class Transport(kombu_redis.Transport):
             self.is_reconnecting = False
 
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> Any:  # noqa: FBT001, FBT002
+        """Returns the URL to display, or with `include_password` the first node's plain URL.
+
+        Flower passes the latter to its own Redis client, and rejects any other scheme.
+        """
         if uri and self.client.password:
             uri = urls.with_password(uri, quote(self.client.password, safe=""))
-        if self.client.uri_prefix:
+        if self.client.uri_prefix and not include_password:
             uri = urls.selecting_url([uri, *self.client.alt[1:]])
         return uri if include_password or not uri else urls.hide_passwords(uri, mask)
 

@@ -1,6 +1,6 @@
 """Reads the URLs of the broker and the result backend, and keeps their passwords out of reports.
 
-A setting lists the nodes in one URL, with commas between the hosts, or in several URLs. kombu and
+A setting lists the nodes in several URLs, or in one URL with commas between the hosts. kombu and
 Celery can parse only the URL of a single node, so `node_urls` converts both forms into such URLs.
 
 No error message quotes a URL. If a password is not percent-encoded, any part of the URL may be a
@@ -107,10 +107,12 @@ def with_password(url: str, password: str = "") -> str:
 
 
 def selecting_url(nodes: list[str]) -> str:
-    """Returns the one URL that selects Quorate's transport and lists these nodes."""
-    first = _parse(nodes)[0]
-    start, end = first["login"] and first["login"] + "@", first["database"] + first["query"]
-    return f"{TRANSPORT_NAME}+{first['scheme']}://{start}{host_options(nodes).get('host', '')}{end}"
+    """Returns a setting that selects Quorate's transport and these nodes, and suits `urllib`."""
+    first, *others = _parse(nodes)
+    database = first["database"] or "/0"  # without a path, the next URL would be part of the port
+    start = f"{first['scheme']}://{first['login'] and first['login'] + '@'}{first['hosts']}"
+    rest = "".join(f";{url['scheme']}://{url['hosts']}{database}" for url in others)
+    return f"{TRANSPORT_NAME}+{start}{database}{first['query']}{rest}"
 
 
 def _parse(urls: Iterable[str]) -> list[dict[str, str]]:
@@ -118,7 +120,7 @@ def _parse(urls: Iterable[str]) -> list[dict[str, str]]:
     for url in filter(None, map(str.strip, ";".join(urls).split(";"))):
         if (found := _URL.fullmatch(url)) is None:
             raise _bad_url(
-                f"write {TRANSPORT_NAME}+redis://USER:PASSWORD@HOST:PORT,HOST:PORT/NUMBER, "
+                f"write {TRANSPORT_NAME}+redis://USER:PASSWORD@HOST:PORT/NUMBER;redis://HOST:PORT, "
                 "and percent-encode the password"
             )
         parsed.append(found.groupdict(""))

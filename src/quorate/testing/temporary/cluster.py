@@ -236,8 +236,8 @@ class TemporaryCluster:
 
     @property
     def celery_url(self) -> str:
-        """`redis://HOST:PORT;redis://HOST:PORT;...`, for Celery's `broker_url`."""
-        return ";".join(node.url for node in self.nodes)
+        """`redis://HOST:PORT/0;redis://HOST:PORT/0;...`, for Celery's `broker_url`."""
+        return ";".join(f"{node.url}/0" for node in self.nodes)
 
     @property
     def sentinels(self) -> list[tuple[str, int]]:
