@@ -1,17 +1,15 @@
 """Checks that Celery and kombu still have the internals on which this package relies.
 
 Many changes to those internals would cause no error. If kombu renamed a method that we override,
-it would just stop calling our version, and a worker crash could lose tasks. So importing
-`quorate.celery` checks each name in `NAMES`, and fails if one differs. The import is the only place
-that every process passes, and where Celery does not swallow the exception.
+it would just stop calling our version, and a worker crash could lose tasks. So each part of
+`quorate.celery` loads only if the `NAMES` that it needs are unchanged. A worker checks them all.
 
 `tests/repository/test_celery_names.py` keeps the list complete.
 """
 
 import importlib.util
 import inspect
-import pkgutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 from importlib import import_module
@@ -19,6 +17,7 @@ from types import CodeType
 from typing import Any, NamedTuple
 
 from celery.exceptions import ImproperlyConfigured
+from kombu.utils.imports import symbol_by_name
 
 
 class Name(NamedTuple):
@@ -36,6 +35,10 @@ class Name(NamedTuple):
     @property
     def name(self) -> str:
         return self.usage.partition("(")[0]
+
+    @property
+    def modules(self) -> list[str]:
+        return [each.partition(":")[0] for each in (self.owner, self.used_by) if each]
 
 
 _REDIS = "kombu.transport.redis"
@@ -166,10 +169,11 @@ NAMES = (
 )
 
 
-def check() -> None:
-    """Raises `ImproperlyConfigured` if any of the names differs in the installed libraries."""
+def check(within: tuple[str, ...] = ("",)) -> None:
+    """Raises `ImproperlyConfigured` if a name differs in the modules with these prefixes."""
     names_used_by = cache(_names_used_by)
-    problems = [problem for each in NAMES if (problem := _find_problem(each, names_used_by))]
+    names = [each for each in NAMES if all(module.startswith(within) for module in each.modules)]
+    problems = [problem for each in names if (problem := _find_problem(each, names_used_by))]
     if problems:
         celery, kombu = (import_module(each).__version__ for each in ("celery", "kombu"))
         raise ImproperlyConfigured(
@@ -182,13 +186,13 @@ def check() -> None:
 
 
 def _find_problem(entry: Name, names_used_by: Callable[[str], set[object] | None]) -> str | None:
-    library = import_module((entry.owner or entry.used_by).partition(".")[0])
+    library = import_module(entry.modules[0].partition(".")[0])
     if library.VERSION[:3] < entry.since:
         return None
     if entry.owner:
         path = f"{entry.owner.replace(':', '.')}.{entry.name}"
         try:
-            owner = pkgutil.resolve_name(entry.owner)
+            owner = symbol_by_name(entry.owner if ":" in entry.owner else f"{entry.owner}:")
             value = getattr(owner, entry.name)
         except (ImportError, AttributeError):
             return f"{path} does not exist"
@@ -242,16 +246,16 @@ def _names_used_by(module: str) -> set[object] | None:
     get_code = getattr(spec.loader, "get_code", None)
     with suppress(ImportError, OSError):
         if get_code is not None and (code := get_code(module)) is not None:
-            return set(_names_in(code))
+            return _names_in(code)
     return None
 
 
-def _names_in(code: CodeType) -> Iterator[object]:
+def _names_in(code: CodeType) -> set[object]:
     is_function = code.co_flags & inspect.CO_OPTIMIZED  # a class body only defines its names
-    if is_function:
-        yield from code.co_names
+    names: set[object] = set(code.co_names if is_function else ())
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
-            yield from _names_in(constant)
+            names |= _names_in(constant)
         elif is_function:  # the keywords of a call are a tuple
-            yield from constant if isinstance(constant, tuple) else [constant]
+            names.update(constant if isinstance(constant, tuple) else [constant])
+    return names
