@@ -23,6 +23,10 @@ busy workers, which are replaced at once. In rows with a proxy each worker has i
 the kills hit that proxy too. A job is *rerun* if it started again because a killed worker was
 running or acknowledging it. Any other second run is a *duplicate*.
 
+**Both at once.** The rows `celery-url` and `celery-url-late` run only if you name them. Each round
+kills ten prefork workers while the servers fail, and batches of `--jobs` keep the workers busy. The
+columns count the tasks by their final state in the result backend.
+
 **Proxy kills.** With `--kill-proxies`, which needs curl, each worker has its own proxy. Each round
 sends SIGKILL to ten proxies of busy workers, after delays drawn from `--seed`, and replaces them.
 No worker is killed, but some exit by themselves. The producer's proxy stays alive, and gets batches
@@ -114,12 +118,15 @@ ROWS = {
     "celery-quorate": Row(programs.celery("Sentinel")),
     "celery-proxy": Row(programs.celery("proxy")),
     "celery-quorate-once": Row(programs.celery("quorate.Redis")),
+    "celery-url": Row(programs.celery_with_url(acks_late=False)),
+    "celery-url-late": Row(programs.celery_with_url(acks_late=True)),
     "rq-redis": Row(programs.rq("Sentinel"), RedisServers),
     "rq-quorate": Row(programs.rq("Sentinel")),
     "rq-proxy": Row(programs.rq("proxy")),
     "rq-quorate-once": Row(programs.rq("quorate.Redis")),
 }
 
+URL_ROWS = ("celery-url", "celery-url-late")
 PROXY_KILL_ROWS = ("sidekiq-proxy", "rq-proxy", "celery-proxy")
 """The libraries that lose a job if the reply to a take is lost."""
 
@@ -128,6 +135,9 @@ JOBS_PER_ROUND = 5_000
 KILLS_PER_ROUND = 10
 JOBS_PER_KILL = 100
 KILLED_JOB_MS = 100
+URL_BATCH_JOBS = 400
+URL_JOB_MS = 200
+URL_KILL_PAUSE_S = 1.0
 FLOOD_BATCH_JOBS = 1_000
 FLOOD_JOB_MS = 1
 WARM_UP_JOBS = 50
@@ -212,6 +222,31 @@ def kill_workers(row: Row, directory: Path, arguments: argparse.Namespace) -> Fi
     return harm(row, supervisor, ledger, jobs) | {"rerun": str(ledger.rerun(jobs))}
 
 
+def fail_both(row: Row, directory: Path, arguments: argparse.Namespace) -> Figures:
+    first_job, kills = arguments.jobs + WARM_UP_JOBS, KILLS_PER_ROUND * arguments.rounds
+    with deployed(row, directory, arguments) as (servers, supervisor, ledger):
+        flood = Flood(supervisor, ledger, range(first_job, first_job + arguments.jobs))
+        with row.schedule.repeating(servers):
+            for _ in range(kills):
+                time.sleep(URL_KILL_PAUSE_S)
+                flood.keep_up()
+                supervisor.kill_busy_worker(with_proxy=False)
+        time.sleep(row.program.recovery_s)
+        flood.finish()
+        wait_for_late_jobs(ledger, arguments.late_s)
+    jobs = range(first_job, flood.batch.stop)
+    states = Counter(ledger.lines("state")[job][0].detail for job in jobs)
+    figures = {
+        "kills": kills,
+        "jobs": len(jobs),
+        **{state: states[state] for state in ("SUCCESS", "FAILURE", "PENDING")},
+        "started twice": sum(len(ledger.lines("started").get(job, ())) > 1 for job in jobs),
+        "duplicated": ledger.repeated(jobs).total(),
+        "restarts": supervisor.restarts,
+    }
+    return {column: str(count) for column, count in figures.items()}
+
+
 def fail_proxies(row: Row, directory: Path, arguments: argparse.Namespace) -> Figures:
     first_job = arguments.jobs + WARM_UP_JOBS
     with deployed(row, directory, arguments) as (servers, supervisor, ledger):
@@ -259,7 +294,9 @@ def measure(name: str, arguments: argparse.Namespace) -> dict[str, str]:
     """Returns the cells of a row, by column."""
     row, runs = ROWS[name], []
     run, title, kind = fail_servers, row.title, "servers"
-    if arguments.kill_workers:
+    if name in URL_ROWS:
+        run, kind = fail_both, "both"
+    elif arguments.kill_workers:
         run, title, kind = kill_workers, f"{row.title}, kills", "workers"
     elif arguments.kill_proxies:
         run, title, kind = fail_proxies, f"{row.title}, proxy kills", "proxies"
@@ -296,6 +333,11 @@ def parse_arguments() -> argparse.Namespace:
         arguments.job_ms = FLOOD_JOB_MS if arguments.job_ms is None else arguments.job_ms
         if not set(arguments.rows) <= set(PROXY_KILL_ROWS):
             parser.error(f"--kill-proxies has only the rows {', '.join(PROXY_KILL_ROWS)}")
+    if set(arguments.rows) & set(URL_ROWS):
+        arguments.jobs = arguments.jobs or URL_BATCH_JOBS
+        arguments.job_ms = arguments.job_ms or URL_JOB_MS
+        if not set(arguments.rows) <= set(URL_ROWS):
+            parser.error(f"run {' and '.join(URL_ROWS)} without other rows")
     kills = arguments.kill_workers or arguments.kill_proxies
     if arguments.jobs is None:
         per_round = KILLS_PER_ROUND * JOBS_PER_KILL if kills else JOBS_PER_ROUND
@@ -307,7 +349,8 @@ def parse_arguments() -> argparse.Namespace:
     if kills and arguments.job_ms <= 0:
         parser.error("a kill can only hit jobs that take time: raise --job-ms")
     if not arguments.rows:
-        arguments.rows = [name for name in ROWS if not kills or ROWS[name].schedule is FAILOVERS]
+        names = [name for name in ROWS if name not in URL_ROWS]
+        arguments.rows = [name for name in names if not kills or ROWS[name].schedule is FAILOVERS]
     if any(name.startswith("sidekiq") for name in arguments.rows) and not programs.has_sidekiq():
         parser.error(f"{programs.SIDEKIQ_MISSING}, or name other rows")
     return arguments
@@ -316,7 +359,7 @@ def parse_arguments() -> argparse.Namespace:
 def main() -> None:
     arguments = parse_arguments()
     exit_if_impossible()
-    unit = "batch" if arguments.kill_proxies else "run"
+    unit = "batch" if arguments.kill_proxies or arguments.rows[0] in URL_ROWS else "run"
     print(f"{arguments.jobs:,} jobs of {arguments.job_ms:g} ms in each {unit}\n")
     for number, name in enumerate(arguments.rows):
         cells = measure(name, arguments)

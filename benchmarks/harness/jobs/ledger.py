@@ -6,6 +6,7 @@ A line has a time of `CLOCK_MONOTONIC`, an event, the number of a job and a deta
     ran          the job's function has run. Detail: the id that the program gave this copy.
     redelivered  the program has marked the following run as a repetition.
     held         at the end, the program still keeps the job for a worker. Detail: where.
+    state        at the end, Celery's result backend has a state for the job. Detail: the state.
     error        a producer's call has failed, or a worker has reported an error. It has no job.
 
 Two events show which jobs a kill has interrupted:

@@ -28,6 +28,7 @@ SEARCH_PATHS = {
 }
 PYTHON = (str(INSTALLED / "bin/python"), "-m")
 _CELERY = "benchmarks.harness.jobs.celery_application"
+_CELERY_URL = "benchmarks.harness.jobs.celery_url_application"
 _RQ = "benchmarks.harness.jobs.rq_application"
 _BULLMQ = ("node", str(Path(__file__).with_name("bullmq_application.js")))
 _SIDEKIQ = str(Path(__file__).with_name("sidekiq_application.rb"))
@@ -45,7 +46,7 @@ class Program:
 
     Attributes:
         name: the library.
-        client: `Sentinel`, `proxy`, `quorate.Redis`, or for Celery's own transport `redis://`.
+        client: `Sentinel`, `proxy`, `quorate.Redis`, or a description of Celery's URL.
         application: the command that takes `produce` and `inspect`.
         worker: the command of a worker; `{number}` and `{servers}` are replaced.
         workers: how many worker processes run.
@@ -87,6 +88,14 @@ def celery(client: str, *, forks: bool = False) -> Program:
         pops_plainly=client != "quorate.Redis",
         recovery_s=20,
     )
+
+
+def celery_with_url(*, acks_late: bool) -> Program:
+    """Returns prefork workers. They use this Python, because the URL needs Quorate installed."""
+    python = ("env", *["JOBS_ACKS_LATE=1"] * acks_late, sys.executable, "-m")
+    worker = (*python, "celery", f"--app={_CELERY_URL}", "worker", "-c2", "-n", "w{number}")
+    client = "the URL and acks_late" if acks_late else "only the URL"
+    return Program("Celery", client, (*python, _CELERY_URL), worker, workers=4, recovery_s=60)
 
 
 def rq(client: str) -> Program:

@@ -1,9 +1,13 @@
 """The faults that `benchmarks.speed.jobs` injects, and their times."""
 
+import contextlib
+import itertools
 import random
+import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
 from benchmarks.harness.jobs.ledger import Ledger, now_s
@@ -49,6 +53,25 @@ class Schedule(NamedTuple):
             starts_s.append(now_s())
             fault(servers, self.fault_s)
         return starts_s
+
+    @contextlib.contextmanager
+    def repeating(self, servers: Servers) -> Iterator[None]:
+        """Injects one fault after another from a thread, until the context ends."""
+        ended = threading.Event()
+
+        def repeat() -> None:
+            for fault in itertools.cycle(self.faults):
+                if ended.wait(_CALM_S):
+                    return
+                fault(servers, self.fault_s)
+
+        with ThreadPoolExecutor(1) as thread:
+            repeating = thread.submit(repeat)
+            try:
+                yield
+            finally:
+                ended.set()
+        repeating.result()
 
 
 class Kills(NamedTuple):
