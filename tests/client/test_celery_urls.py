@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 import pytest
 import redis
-from tests.client.test_celery_workers import EVENTLET, soak
+from tests.client.test_celery_workers import EVENTLET, POOLS, soak
 from tests.integration.job_workers import awaiting_results, jobs_module, worker
 from tests.support.eventually import HANG_S, eventually
 
@@ -213,13 +213,15 @@ app.conf.broker_connection_retry_on_startup = False
 
 @pytest.mark.long
 @pytest.mark.processes
-def test_worker_with_spawned_children_needs_only_the_url(one_node, tmp_path, monkeypatch, capfd):
+@pytest.mark.parametrize("pool", ["spawn", *soak(*POOLS), EVENTLET])
+def test_worker_needs_only_the_url(one_node, tmp_path, monkeypatch, capfd, pool):
     with one_node.redis(1) as plain:
         plain.execute_command("ACL SETUSER shop on >open/;sesame ~* &* +@all")
     url = f"quorate+redis://{LOGIN}@{one_node.servers[0]}/3?visibility_timeout=30&retry_timeout=600"
     source = """
-import celery
+import asyncio, celery
 app = celery.Celery()
+app.conf.task_reject_on_worker_lost = True
 app.conf.worker_proc_alive_timeout = 1000  # a spawned child imports everything again
 
 @app.task
@@ -227,16 +229,25 @@ def describe():
     with app.connection_for_write() as broker:
         channel = broker.default_channel
         return [type(channel).__module__, channel.visibility_timeout, channel.client.acl_whoami()]
+
+@app.task(acks_late=True)
+def cancel_once():
+    if app.backend.client.incr(cancel_once.request.id) == 1:
+        raise asyncio.CancelledError  # Celery alone would never settle the task
 """
-    shop = jobs_module(tmp_path, monkeypatch, "url_shop", source)
+    shop = jobs_module(tmp_path, monkeypatch, f"url_{pool}", source)
     shop.app.conf.update(broker_url=url, result_backend=url)
     spawn = "import billiard, celery.__main__ as m; billiard.set_start_method('spawn'); m.main()"
     (tmp_path / "spawning.py").write_text(f"if __name__ == '__main__': {spawn}")
-    monkeypatch.setenv("FORKED_BY_MULTIPROCESSING", "1")  # Celery 5.6 needs it to spawn
-    options = ["--app=url_shop", f"--broker={url}", f"--result-backend={url}"]
-    command = ["spawning", *options, "worker", "--concurrency=1", "--without-mingle", "-lINFO"]
+    program, pool_option = "celery", f"--pool={pool}"
+    if pool == "spawn":
+        program, pool_option = "spawning", "--pool=prefork"
+        monkeypatch.setenv("FORKED_BY_MULTIPROCESSING", "1")  # Celery 5.6 needs it to spawn
+    options = [f"--app=url_{pool}", f"--broker={url}", f"--result-backend={url}"]
+    command = [program, *options, "worker", pool_option, "-c1", "--without-mingle", "-lINFO"]
     with shop.app as app, awaiting_results(app), worker(tmp_path, *command):
         assert shop.describe.delay().get(HANG_S) == ["quorate.celery.transport", 30, "shop"]
+        assert shop.cancel_once.delay().get(HANG_S) is None
         inspect = app.control.inspect(limit=1)
         replies = [eventually(ask, "the worker replies") for ask in (inspect.stats, inspect.conf)]
     output = "".join(capfd.readouterr())

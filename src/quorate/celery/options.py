@@ -19,6 +19,8 @@ class _Process:
         self.worker: Any = None  # Celery's `WorkController`, which forked children inherit
         self._starting_pid: int | None = None
         signals.worker_init.connect(self._on_start)
+        # With gevent or eventlet, a URL loads this package only after `worker_init`.
+        signals.celeryd_after_setup.connect(self._on_setup)
         signals.worker_ready.connect(self._on_ready)
 
     @property
@@ -36,6 +38,9 @@ class _Process:
 
     def _on_start(self, sender: object, **_: object) -> None:
         self.worker, self._starting_pid = sender, os.getpid()
+
+    def _on_setup(self, instance: object, **_: object) -> None:
+        self._on_start(instance)
 
     def _on_ready(self, **_: object) -> None:
         self._starting_pid = None
