@@ -100,7 +100,7 @@ def test_popped_message_is_delivered_even_if_it_exceeds_the_reserve(start_cluste
         assert [reader.take().payload for _ in range(2)] == ["small", "large"]
         reader.close()
         assert store.llen("jobs") == 1
-        assert "dropping a task that cannot be stored" in caplog.text
+        assert "a task that cannot be requeued" in caplog.text
 
 
 def test_task_above_a_lowered_limit_returns_once_and_blocks_no_other(start_cluster, caplog):

@@ -241,7 +241,7 @@ MALFORMED = [
 ]
 
 
-def test_malformed_messages_are_logged_and_dropped(consumer, store, caplog):
+def test_malformed_messages_are_set_aside(consumer, store, caplog):
     store.lpush("jobs", *MALFORMED)
     records = [*filter(None, MALFORMED), *(b'[%s, "", "jobs"]' % each for each in MALFORMED)]
     records += [b'[%s, 1, "jobs"]' % encoded(), b'[%s, "topics", []]' % encoded()]
@@ -250,7 +250,11 @@ def test_malformed_messages_are_logged_and_dropped(consumer, store, caplog):
     reader = consumer(visibility_timeout=1)
     eventually(lambda: reader.poll(0.1) or not store.exists("jobs", "unacked"), "nothing is left")
     assert not reader.received
-    assert caplog.text.count("dropping a malformed message") == len(MALFORMED) + len(records)
+    count = len(MALFORMED) + len(records)
+    eventually(lambda: caplog.text.count("holds a malformed message") == count, "the errors")
+    assert set(store.lrange("unacked_dead:jobs", 0, -1)) >= set(MALFORMED)
+    assert store.llen("unacked_dead:jobs") + store.llen("unacked_dead:") == count
+    store.delete("unacked_dead:jobs", "unacked_dead:")
     reader.send("task")
     reader.take().ack()
     eventually(lambda: not store.keys("unacked*"), "no key is left")

@@ -14,6 +14,7 @@ Celery imports this package for that URL; Quorate itself does not need Celery.
 | `unacked`          | stores the taken tasks in the cluster                          |
 | `records`          | decodes the stored tasks, and decides which are malformed      |
 | `leases`           | decides when a dead worker's task returns to its queue         |
+| `lost`             | fails a dead worker's task that must not start again           |
 | `pools`            | settles the tasks that Celery leaves unsettled                 |
 | `prefork`          | corrects the shutdown of Celery's default pool                 |
 | `events`           | sends a worker's events in batches                             |

@@ -2,7 +2,8 @@
 
 A *late* acknowledgement (Celery's `acks_late`) follows its task, which may run again after a crash
 anyway. So it can wait for the consumer's next take, and share that log entry. If no take comes in
-time, a thread sends it. An early acknowledgement must prevent a second run, so it never waits.
+time, a thread sends it. The record of any other task is marked before its start (see `lost`), and
+its removal can wait too.
 """
 
 import time

@@ -27,6 +27,8 @@ from quorate.celery.unacked import NO_TICKET, exceeds_size_limit, log
 NO_ROOM_PAUSE_S = 1.0
 """How long a consumer takes nothing after a full cluster had no room to record a message."""
 NO_ROOM_WARNING_INTERVAL_S = 60.0
+LOST_CHECK_INTERVAL_S = 1.0
+"""How often the takes of a busy worker include the lost queues, which are nearly always empty."""
 SLOT_CHECK_INTERVAL_S = 0.002
 """How often a pausing consumer looks for a free slot, if its pool does not wake kombu's loop."""
 
@@ -41,7 +43,7 @@ class ConsumingChannel(kombu_redis.Channel):
         self._acknowledged_queues: set[str] = set()
         self._awaits_ticket = False  # whether the current poll is a wait, and not kombu's `BRPOP`
         self._has_oversized_message = False
-        self._paused_until = self._warned_at = self._wakes_at = -math.inf
+        self._paused_until = self._warned_at = self._wakes_at = self._checks_lost_at = -math.inf
         super().__init__(*arguments, **options)
 
     def pool_options(self) -> dict[str, Any]:
@@ -77,6 +79,11 @@ class ConsumingChannel(kombu_redis.Channel):
 
     def _queues_in_order(self) -> list[str]:
         return list(self._queue_cycle.consume(len(self.active_queues)))
+
+    def _lost_queues(self, queues: list[str]) -> list[str]:
+        """Any other consumer than a worker would take a lost task for a new one (see `lost`)."""
+        suffix = self.qos.unacked.lost_suffix
+        return [each + suffix for each in queues] if self.qos.worker else []
 
     def _brpop_start(self, timeout: float | None = None) -> None:
         if not self.ack_emulation:  # kombu has replaced `Deliveries`
@@ -117,7 +124,7 @@ class ConsumingChannel(kombu_redis.Channel):
         elif self.qos.batches.backlog:
             connection.add_reply(NO_TICKET)
         else:
-            lists = self.qos.unacked.lists_of(queues)
+            lists = self.qos.unacked.lists_of(queues + self._lost_queues(queues))
             connection.request_ticket("BRPOP", *lists, timeout or self.brpop_timeout or 0)
 
     def _brpop_read(self, **options: Any) -> Any:
@@ -128,8 +135,12 @@ class ConsumingChannel(kombu_redis.Channel):
         if not ticket or not queues or self._closing:
             raise Empty
         if not self.qos.undelivered:
+            if (now := time.monotonic()) >= self._checks_lost_at:
+                self._checks_lost_at = now + LOST_CHECK_INTERVAL_S
+                queues = self._lost_queues(queues) + queues
             self._take(queues, ticket)
         if not self.qos.undelivered:
+            self._checks_lost_at = -math.inf  # a lost task may have ended the wait
             raise Empty
         self._deliver_next()
         while self.qos.undelivered and self.qos.batches.is_prefork:

@@ -37,6 +37,8 @@ _TAKES_TURNS = {
     scheduling.sorted_cycle: False,
 }
 """The values of `queue_order_strategy` that a batch can follow."""
+_STARTED = ".started"
+"""Ends the tag of a running task without `acks_late` (see `lost`)."""
 
 
 class Deliveries(kombu_redis.QoS):
@@ -47,7 +49,13 @@ class Deliveries(kombu_redis.QoS):
         self.batches = Batches()
         self.undelivered: deque[tuple[dict[str, Any], str]] = deque()
         """The rest of the last batch, with the queue of each message."""
-        self._late_tags: set[str] = set()  # of the tasks with `acks_late`
+        self._late_tags: set[str] = set()  # their acknowledgements may wait
+        self._popped_tags: set[str] = set()  # their records have routes, and cannot be rerouted
+        self.lost_tags: set[str] = set()
+        """The messages from lost queues. Settling one moves it to its dead-letter list."""
+        self._starting: dict[str, Any] = {}  # the marked requests, until Celery acknowledges them
+        self._running: set[str] = set()  # the tags that end with `_STARTED`
+        self._is_closed = False
         self._late: LateAcknowledgements | None = None
         self._unrecorded: dict[str, bytes] = {}  # the records that the nodes have rejected, by tag
         self._keeper: LeaseKeeper | None = None
@@ -56,19 +64,26 @@ class Deliveries(kombu_redis.QoS):
     def unacked(self) -> UnackedMessages:
         return UnackedMessages(self.channel, self.channel.pool_options())
 
+    @property
+    def worker(self) -> Any:
+        """Celery's `Consumer`, if it gets its tasks from this channel, or else None."""
+        consumer = getattr(this_process.worker, "consumer", None)
+        tasks = getattr(consumer, "task_consumer", None)
+        return consumer if tasks and tasks.channel is self.channel else None
+
     def start_keeper(self) -> LeaseKeeper:
         """Starts the thread, unless it is running. A channel that only publishes needs none."""
         if self._keeper is None:
             # With a timeout, the thread can also stop during an outage.
             options = self.channel.pool_options() | {"retry_timeout": RETRY_TIMEOUT_S}
             connect = partial(UnackedMessages, self.channel, options)
-            configured = self.channel.connection.client.transport_options
+            configured, worker = self.channel.connection.client.transport_options, self.worker
             self._keeper = LeaseKeeper(
                 self.unacked,
                 connect,
                 timeout_s=self.visibility_timeout,
                 is_default="visibility_timeout" not in configured,
-                is_prefork=_feeds_children(self.channel),
+                is_prefork=bool(worker and worker.hub and worker.pool.uses_semaphore),
             )
         return self._keeper
 
@@ -80,21 +95,25 @@ class Deliveries(kombu_redis.QoS):
         """Learns how a worker is going to run a delivered task."""
         self.batches.worker = consumer
         self.batches.requests.add(request)
+        self._late = self._late or LateAcknowledgements(
+            partial(UnackedMessages, self.channel, self.channel.pool_options()), self.start_keeper()
+        )
         # eventlet makes the thread a greenlet, which the next task could block.
         if request.task.acks_late and detect_environment() != "eventlet":
-            self._late = self._late or LateAcknowledgements(
-                partial(UnackedMessages, self.channel, self.channel.pool_options()),
-                self.start_keeper(),
-            )
             self._late_tags.add(request.message.delivery_tag)
 
     def close(self) -> None:
         try:
             self._stop_deferring()
         finally:
-            if self._keeper is not None:
-                self._keeper.stop()
-                self.unacked.close()
+            self._is_closed = True
+            self._stop_unless_needed()
+
+    def _stop_unless_needed(self) -> None:
+        """A running task outlives its channel if Celery restarts the worker's consumer."""
+        if self._is_closed and self._keeper is not None and not self._running:
+            self._keeper.stop()
+            self.unacked.close()
 
     # ------------------------------------------------------------------ taking
 
@@ -134,23 +153,24 @@ class Deliveries(kombu_redis.QoS):
             if decoded is not None:
                 keeper.hold(tag, due_s=due_s, eta_s=_eta_s(decoded[0].get("headers")))
                 self.undelivered.append(decoded)
-        if malformed := [tag for tag, decoded in messages.items() if decoded is None]:
-            self.unacked.remove(malformed)
 
     def _decode(self, tag: str, record: bytes) -> tuple[dict[str, Any], str] | None:
         """Returns a taken message and its queue, or None if the message is malformed."""
         try:
             message, _, queue = decode_for_delivery(record, self.channel.codecs)
         except MalformedError as error:
-            log.error("dropping a malformed message, because %s: %.1000r", error, record)
+            self.unacked.set_aside(tag, f"a malformed message ({error})", record)
             return None
         message["properties"]["delivery_tag"] = tag
         self.channel.Message(message, channel=self.channel)  # later, nothing would return it
-        return message, queue or ""
+        if queue and queue.endswith(self.unacked.lost_suffix):
+            self.lost_tags.add(tag)
+        return message, (queue or "").removesuffix(self.unacked.lost_suffix)
 
     def append(self, message: Any, delivery_tag: str) -> None:
         keeper = self.start_keeper()
         if not keeper.is_held(delivery_tag):  # kombu has received it, by broadcast or plain pop
+            self._popped_tags.add(delivery_tag)
             route = message.delivery_info
             record = compact_json([message._raw, route["exchange"], route["routing_key"]])  # noqa: SLF001
             try:
@@ -161,10 +181,40 @@ class Deliveries(kombu_redis.QoS):
             keeper.hold(delivery_tag, is_shared=True)
         virtual.QoS.append(self, message, delivery_tag)
 
+    # ------------------------------------------------------------------ running
+
+    def start(self, request: Any) -> bool:
+        """Returns whether a task may start. Without `acks_late`, it then never starts again."""
+        tag, keeper = request.message.delivery_tag, self.start_keeper()
+        if request.task.acks_late or request.acknowledged or tag in self._popped_tags:
+            return not self.is_redelivered(request.message)
+        started_tag, due_s = tag + _STARTED, keeper.first_due_s
+        try:
+            if not self.unacked.mark_started(tag, started_tag, due_s=due_s):
+                return False
+        except redis.ResponseError as error:  # Celery's acknowledgement will delete the record
+            log.warning("a worker crash would lose task %s without a trace: %s", request.id, error)
+            return not self.is_redelivered(request.message)
+        keeper.hold(started_tag, due_s=due_s)
+        keeper.release(tag)
+        self._starting[tag] = request
+        self._running.add(started_tag)
+        return True
+
+    def finish(self, tag: str, *, is_lost: bool, may_wait: bool) -> None:
+        """Settles the record that `start` has marked, if there is one."""
+        if (started_tag := tag + _STARTED) in self._running:
+            if may_wait and not is_lost and (late := self._late) and late.add(started_tag):
+                self._settle(started_tag)
+            else:
+                self.reject(started_tag, requeue=is_lost)
+            self._stop_unless_needed()
+
     # ------------------------------------------------------------------ settling
 
     def ack(self, delivery_tag: str) -> None:
-        if delivery_tag in self._late_tags and (late := self._late) and late.add(delivery_tag):
+        may_wait = delivery_tag in self._late_tags and delivery_tag not in self.lost_tags
+        if may_wait and (late := self._late) and late.add(delivery_tag):
             self._settle(delivery_tag)
         else:
             self.reject(delivery_tag)
@@ -174,7 +224,10 @@ class Deliveries(kombu_redis.QoS):
             self._requeue([delivery_tag], to_back=True)
             return
         try:
-            self.unacked.remove([delivery_tag])
+            if delivery_tag in self.lost_tags:
+                self.unacked.set_aside(delivery_tag, "a task whose worker was lost")
+            elif delivery_tag not in self._starting:
+                self.unacked.remove([delivery_tag])
         finally:
             self._forget(delivery_tag)
 
@@ -208,6 +261,11 @@ class Deliveries(kombu_redis.QoS):
 
     def _requeue(self, tags: list[str], *, to_back: bool) -> None:
         try:
+            for tag in self._starting.keys() & tags:
+                if not self._starting[tag].time_start:  # no child has accepted the task
+                    due_s = self.start_keeper().first_due_s
+                    self.unacked.unmark_started(tag, tag + _STARTED, due_s=due_s)
+                    self._forget(tag + _STARTED)
             for record in filter(None, map(self._unrecorded.get, tags)):
                 self.unacked.requeue_unrecorded(record, to_back=to_back)
             self.unacked.requeue(tags, to_back=to_back)
@@ -222,19 +280,12 @@ class Deliveries(kombu_redis.QoS):
 
     def _settle(self, tag: str) -> None:
         """Frees a message's place within the prefetch limit."""
-        self._late_tags.discard(tag)
+        for tags in (self._late_tags, self._popped_tags, self.lost_tags, self._running):
+            tags.discard(tag)
+        self._starting.pop(tag, None)
         self._unrecorded.pop(tag, None)
         if tag in self._delivered:
             virtual.QoS.ack(self, tag)
-
-
-def _feeds_children(channel: Any) -> bool:
-    """Whether a prefork worker gets its tasks from this channel. Only that pool has a semaphore."""
-    consumer: Any = getattr(this_process.worker, "consumer", None)
-    tasks = getattr(consumer, "task_consumer", None)
-    return bool(
-        tasks and tasks.channel is channel and consumer.hub and consumer.pool.uses_semaphore
-    )
 
 
 def _eta_s(headers: Any) -> float:

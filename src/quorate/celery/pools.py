@@ -31,11 +31,12 @@ from billiard.einfo import ExceptionInfo
 from billiard.pool import ApplyResult
 from celery import signals
 from celery.concurrency import prefork, solo, thread
-from celery.exceptions import TaskRevokedError, WorkerShutdown, WorkerTerminate
+from celery.exceptions import Reject, Retry, TaskRevokedError, WorkerShutdown, WorkerTerminate
 from celery.worker import state as worker_state
 from celery.worker.request import Request
 
 from quorate.celery.deliveries import Deliveries
+from quorate.celery.lost import report_lost
 from quorate.celery.unacked import log
 
 RETURN_PAUSE_S = 1.0
@@ -69,9 +70,23 @@ def _return_to_queue(request: Any) -> None:
         request.reject(requeue=True)
 
 
-def _drop_if_redelivered(request: Any) -> bool:
+def _deliveries_of(request: Any) -> Deliveries | None:
     deliveries = getattr(getattr(request.message, "channel", None), "qos", None)
-    if isinstance(deliveries, Deliveries) and deliveries.is_redelivered(request.message):
+    return deliveries if isinstance(deliveries, Deliveries) else None
+
+
+def _finish(request: Any, *, is_cut_short: bool = False, may_wait: bool = True) -> None:
+    """Ends a run. Without `acks_late`, a task that was cut short counts as lost (see `lost`)."""
+    is_cut_short |= request._already_cancelled  # noqa: SLF001 - by a cold shutdown
+    if deliveries := _deliveries_of(request):
+        is_lost = is_cut_short and request.id not in worker_state.revoked
+        deliveries.finish(request.message.delivery_tag, is_lost=is_lost, may_wait=may_wait)
+
+
+def _drop_if_redelivered(request: Any, *, starts: bool = False) -> bool:
+    if (deliveries := _deliveries_of(request)) and (
+        not deliveries.start(request) if starts else deliveries.is_redelivered(request.message)
+    ):
         log.warning("skipping task %s: it was redelivered while its lease was overdue", request.id)
         worker_state.task_ready(request)
         request.reject(requeue=False)
@@ -98,6 +113,12 @@ def _revoked(request: Any) -> Any:
         log.exception("Celery has failed to discard task %s", request.id)
         _settle(request, has_outcome=request.id in worker_state.revoked)
         return True
+
+
+def _skip(request: Any, *_: object) -> NoReturn:
+    """Replaces `execute_using_pool` for a lost task."""
+    worker_state.task_ready(request)
+    raise TaskRevokedError(request.id)
 
 
 def _submit(request: Any, execute: Any, *arguments: Any, **options: Any) -> Any:
@@ -133,6 +154,12 @@ class _Run:
             _call(self._request, self._handlers["callback"], outcome)
         finally:
             _settle(self._request, has_outcome=True)
+            error = outcome[1].exception if outcome[0] else None
+            error = getattr(error, "exc", error)  # billiard wraps it
+            # After a crash, the state `RETRY` would not say which run has stored it.
+            may_wait = not isinstance(error, Retry)
+            is_cut_short = isinstance(error, Reject) and bool(error.requeue)
+            _finish(self._request, is_cut_short=is_cut_short, may_wait=may_wait)
 
     def on_error(self, error: Any) -> None:
         """The child process was lost or killed, or something has failed outside the task."""
@@ -140,6 +167,7 @@ class _Run:
             _call(self._request, self._handlers["error_callback"], error)
         finally:
             _settle(self._request, has_outcome=False)
+            _finish(self._request)
 
 
 class _LocalRun(_Run):
@@ -160,7 +188,7 @@ class _LocalRun(_Run):
             worker_state.maybe_shutdown()
         except SystemExit:
             return
-        if self._pool.active and not _drop_if_redelivered(self._request):
+        if self._pool.active and not _drop_if_redelivered(self._request, starts=True):
             self._is_running = True
             _call(self._request, self._handlers["accept_callback"], *arguments)
 
@@ -183,6 +211,7 @@ class _LocalRun(_Run):
         """Notices a task that has ended with a `BaseException`, such as `GreenletExit`."""
         if self._is_running:
             _settle(self._request, has_outcome=False)
+            _finish(self._request, is_cut_short=True)
 
     def on_timeout(self, *arguments: Any) -> None:
         """The gevent pool has stopped the task at its time limit, and will not call `on_exit`."""
@@ -192,6 +221,7 @@ class _LocalRun(_Run):
             _call(self._request, self._handlers["timeout_callback"], *arguments)
         finally:
             _settle(self._request, has_outcome=is_final)
+            _finish(self._request)
 
 
 def _drop_unsent_jobs(worker: Any) -> None:
@@ -222,6 +252,8 @@ def _correct_pool(worker: Any) -> None:
             options["accept_callback"], options["callback"] = local.on_start, local.on_exit
             options["timeout_callback"] = local.on_timeout
         elif isinstance(pool, prefork.TaskPool):  # it reports a time limit as an error too
+            if _drop_if_redelivered(request, starts=True):  # a child would not wait for the mark
+                raise TaskRevokedError(request.id)
             run = _Run(request, handlers)
             options["callback"], options["error_callback"] = run.on_outcome, run.on_error
         result = celery_apply(target, *arguments, **options)
@@ -248,7 +280,15 @@ def _watch_request(sender: Any, request: Any, **_: object) -> None:
     if sender.pool not in _corrected_pools:
         _corrected_pools.add(sender.pool)
         _correct_pool(sender)
-    if isinstance(request, Request):  # a custom strategy may announce something else
+    if not isinstance(request, Request):  # a custom strategy may announce something else
+        return
+    deliveries, tag = _deliveries_of(request), request.message.delivery_tag
+    if deliveries and tag in deliveries.lost_tags:
+        request.execute_using_pool = partial(_skip, request)
+        if not report_lost(request):
+            deliveries.lost_tags.discard(tag)
+        request.acknowledge()
+    else:
         request.execute_using_pool = partial(_submit, request, request.execute_using_pool)
 
 

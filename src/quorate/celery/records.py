@@ -1,7 +1,7 @@
 """Decodes the records in `unacked`, and decides which ones are malformed.
 
-A malformed message is deleted, because it would stop one worker after another. So only the data may
-lead to that verdict. An exception from kombu is no evidence, because kombu may have changed.
+A malformed message is set aside, because it would stop one worker after another. So only the data
+may lead to that verdict. An exception from kombu is no evidence, because kombu may have changed.
 """
 
 # A record may contain any JSON.
@@ -10,7 +10,9 @@ lead to that verdict. An exception from kombu is no evidence, because kombu may 
 import base64
 import json
 import math
+import re
 from collections.abc import Container
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from kombu.utils import json as kombu_json
@@ -21,7 +23,7 @@ _VALID_TYPED_VALUE = b'{"__type__": "decimal", "__value__": "1"}'
 
 
 class MalformedError(Exception):
-    """No consumer could use a record. The argument says why."""
+    """No consumer could use a record. The argument says why, and never quotes the record."""
 
 
 class Record(NamedTuple):
@@ -50,7 +52,7 @@ def decode_for_delivery(record: bytes, codecs: Container[str]) -> Record:
         if not (has_typed_value or isinstance(error, RecursionError)):
             raise
         kombu_json.loads(_VALID_TYPED_VALUE)  # raises if the bug is not in the record
-        raise MalformedError(f"it has an invalid value: {error!r}") from None
+        raise MalformedError(f"it has an invalid value: {type(error).__name__}") from None
     decoded = _routable(fields)
     message, properties = decoded.message, decoded.message["properties"]
     for value in (message.get("headers"), properties.get("delivery_info")):
@@ -58,6 +60,14 @@ def decode_for_delivery(record: bytes, codecs: Container[str]) -> Record:
             raise MalformedError("its headers or its delivery information are not an object")
     _check_body(message.get("body"), properties.get("body_encoding"), codecs)
     return decoded
+
+
+def split(record: bytes) -> tuple[bytes, str]:
+    """Returns a record's message, even a malformed one, and its key. Or else the record and ""."""
+    if found := re.fullmatch(rb'\[(.*), ?"[^"]*", ?("[^"]*")]', record, re.DOTALL):
+        with suppress(ValueError):
+            return found[1], json.loads(found[2]).encode().decode()  # no lone surrogates
+    return record, ""
 
 
 def _parse(record: bytes, **options: Any) -> Any:

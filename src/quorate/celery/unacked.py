@@ -7,6 +7,8 @@ The keys are kombu's, so that stock workers can share the queues and recover the
 | `unacked`       | hash       | the JSON `[message, exchange, key]`      |
 | `unacked_index` | sorted set | when its next renewal is due (Unix time) |
 
+A message that must not be delivered again moves to the *dead-letter list* `unacked_dead:QUEUE`.
+
 A message is always in its queue or in `unacked`, because each move is atomic. A script keeps its
 earlier writes if it fails, so the `_TAKE` script pushes a popped message back if it cannot add the
 message to `unacked`. The script cannot add the message before popping it, because a full cluster
@@ -37,7 +39,7 @@ import redis
 from kombu.utils.json import dumps
 
 from quorate.celery.batches import BACKLOG_PARTS, BatchSize
-from quorate.celery.records import MalformedError, decode_for_routing
+from quorate.celery.records import MalformedError, decode_for_routing, split
 from quorate.client.core.errors import OutcomeUnknownError, ReplyLostError, SessionExpiredError
 from quorate.client.redis_py.errors import RedisNotExecutedError
 from quorate.runtime.clock import wall_clock_ms
@@ -54,6 +56,8 @@ MAX_REQUEUED_BYTES = 512 * 1024
 """If those messages are larger in total, each gets a transaction of its own."""
 MAX_LISTED = 10_000
 """The most leases that one read returns."""
+MAX_DEAD_LETTERS = 1000
+"""The length of each queue's dead-letter list."""
 NO_TICKET = -1
 """Replaces a node's ticket if the consumer has not waited."""
 ROUNDS_EXPIRY_S = 7 * 24 * 3600
@@ -111,6 +115,25 @@ for i = 3, #ARGV do
   local due = redis.call('ZSCORE', KEYS[2], ARGV[i])
   if due and due + 0 <= ARGV[1] + 0 then redis.call('ZADD', KEYS[2], ARGV[2], ARGV[i]) end
 end"""
+# The arguments: both tags, the score, how many bytes to cut from the record, and its new end.
+_REROUTE = """#!lua flags=allow-oom
+local tag, new_tag, due, cut, ending = unpack(ARGV)
+local record = redis.call('HGET', KEYS[1], tag)
+if not record then return redis.call('HEXISTS', KEYS[1], new_tag) end
+local rerouted = record:sub(1, -1 - cut) .. ending
+redis.call('ZADD', KEYS[2], due, new_tag)
+redis.call('HDEL', KEYS[1], tag)
+local stored = redis.pcall('HSET', KEYS[1], new_tag, rerouted)
+if type(stored) == 'number' then redis.call('ZREM', KEYS[2], tag) return 1 end
+redis.call('HSET', KEYS[1], tag, record)
+return stored"""
+_SET_ASIDE = """#!lua flags=allow-oom
+local tag, message, most = unpack(ARGV)
+redis.call('ZREM', KEYS[2], tag)
+if redis.call('HDEL', KEYS[1], tag) == 0 and tag ~= '' then return 0 end
+local length = redis.call('LPUSH', KEYS[3], message)
+redis.call('LTRIM', KEYS[3], 0, most - 1)
+return length"""
 _CLAIM = """#!lua flags=allow-oom
 local due_by, new_due, count = unpack(ARGV)
 local tags = redis.call('ZRANGE', KEYS[2], '-inf', due_by, 'BYSCORE', 'LIMIT', 0, count)
@@ -205,6 +228,9 @@ class UnackedMessages:
         self._prefix: str = channel.global_keyprefix or ""
         self._records = self._prefix + channel.unacked_key
         self._index = self._prefix + channel.unacked_index_key
+        self.lost_suffix: str = f"{channel.sep}lost"
+        """Turns the name of a queue into the name of its lost queue (see `lost`)."""
+        self._started_end = json.dumps(self.lost_suffix)[1:] + "]"
         # During an outage, each greenlet of a worker may be waiting to acknowledge its task.
         pool = redis.ConnectionPool(**options | {"max_connections": 2**31})
         self._client: Any = redis.Redis(connection_pool=pool)
@@ -274,11 +300,40 @@ class UnackedMessages:
 
     def requeue_unrecorded(self, record: bytes, *, to_back: bool) -> None:
         """Returns a message to its queues after `add` has failed."""
-        message, lists = self._route(record, marks=False)
+        message, lists = self._route("", record, marks=False)
         try:
             self._send([("LPUSH" if to_back else "RPUSH", key, message) for key in lists])
         except redis.ResponseError as error:
-            log.error("dropping a task that cannot be stored (%s): %.1000r", error, record)  # noqa: TRY400
+            self.set_aside("", f"a task that cannot be requeued ({error})", record)
+
+    def mark_started(self, tag: str, started_tag: str, *, due_s: float) -> bool:
+        """Reroutes a taken message to its lost queue. Returns False if its record is gone.
+
+        The tag changes, so that a consumer that has already read the record cannot redeliver it.
+        """
+        script = self._script(_REROUTE, (), tag, started_tag, due_s, len('"]'), self._started_end)
+        return bool(self._send([script])[0])
+
+    def unmark_started(self, tag: str, started_tag: str, *, due_s: float) -> None:
+        cut = len(self._started_end)
+        self._send([self._script(_REROUTE, (), started_tag, tag, due_s, cut, '"]')])
+
+    def set_aside(self, tag: str, what: str, record: bytes | None = None) -> None:
+        """Moves a message to its dead-letter list. The tag is "" if it was never recorded."""
+        message, queue = split(record or self._read([tag])[0] or b"")
+        key = f"{self._records}_dead:{queue.removesuffix(self.lost_suffix)}"
+        try:
+            (length,) = self._send(
+                [self._script(_SET_ASIDE, [key], tag, message, MAX_DEAD_LETTERS)]
+            )
+        except redis.ResponseError as error:
+            log.error("dropping %s, because %r cannot store it: %s", what, key, error)  # noqa: TRY400
+            self.remove([tag])
+            return
+        if length:
+            log.error("the list %r now holds %s", key, what)
+        if length > MAX_DEAD_LETTERS:
+            log.error("dropped the oldest message of %r, because that list is full", key)
 
     def renew(self, due_times_s: Iterable[tuple[float, str]]) -> set[str]:
         """Stores when the next renewal of each tag is due. Returns the tags that are gone."""
@@ -351,7 +406,7 @@ class UnackedMessages:
         # Without this permission, both scripts would fail and the push would make a duplicate.
         commands: list[_Command] = [("HEXISTS", self._records, "")]
         for tag, record in batch:
-            message, lists = self._route(record) if record else (b"", [])
+            message, lists = self._route(tag, record) if record else (b"", [])
             commands.append(self._script(_BEFORE_PUSH, lists, tag, due_by))
             commands += [(push, key, message) for key in lists]
             commands.append(self._script(_AFTER_PUSH, lists, tag, *without_push))
@@ -366,7 +421,7 @@ class UnackedMessages:
         return self._move_unmarked(tag, record, push, due_by) if record else 0
 
     def _move_unmarked(self, tag: str, record: bytes, push: str, due_by: float | str) -> int:
-        _, lists = self._route(record)
+        _, lists = self._route(tag, record)
         text = record.decode("latin-1")  # so that positions count bytes
         _, end = json.JSONDecoder().raw_decode(text, text.index("{"))
         try:
@@ -387,12 +442,12 @@ class UnackedMessages:
             else:
                 yield from ([each] for each in batch)
 
-    def _route(self, record: bytes, *, marks: bool = True) -> tuple[bytes, list[str]]:
-        """Returns a record's message, by default marked as redelivered, and its lists."""
+    def _route(self, tag: str, record: bytes, *, marks: bool = True) -> tuple[bytes, list[str]]:
+        """Returns a message, by default marked as redelivered, and its lists, or sets it aside."""
         try:
             message, exchange, routing_key = decode_for_routing(record)
         except MalformedError as error:
-            log.error("dropping a malformed message, because %s: %.1000r", error, record)  # noqa: TRY400
+            self.set_aside(tag, f"a malformed message ({error})", record)
             return b"", []
         priority = self._channel._get_message_priority(message)  # noqa: SLF001
         if marks:
@@ -402,7 +457,7 @@ class UnackedMessages:
         routing_key = routing_key or ""
         queues = self._bound_queues(exchange, routing_key) if exchange else [routing_key]
         if not queues:
-            log.error("dropping a message whose queue was deleted: %.1000r", record)
+            self.set_aside(tag, "a message whose queue was deleted", record)
         return compact_json(message), [self._list_key(queue, priority) for queue in queues]
 
     def _bound_queues(self, exchange: str, routing_key: str) -> list[str]:
