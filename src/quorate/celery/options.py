@@ -6,10 +6,10 @@ So the processes of a worker ignore `retry_timeout`, except to check the cluster
 """
 
 import os
+import sys
 from typing import Any
 
 from celery import bootsteps, signals
-from celery.app import trace
 
 
 class _Process:
@@ -28,7 +28,8 @@ class _Process:
         """Whether a worker is running. A process, such as a test, may outlive its worker."""
         if self.worker is None:
             # A spawned child may import this module after all signals, when a task first needs it.
-            return bool(trace._localized)  # noqa: SLF001 - filled in every process that runs tasks
+            # Every process that runs tasks has filled this list, and a sender lacks its module.
+            return bool(getattr(sys.modules.get("celery.app.trace"), "_localized", None))
         return bool(getattr(self.worker.blueprint, "state", None) != bootsteps.TERMINATE)
 
     @property
