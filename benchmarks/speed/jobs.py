@@ -229,8 +229,7 @@ def fail_both(row: Row, directory: Path, arguments: argparse.Namespace) -> Figur
         with row.schedule.repeating(servers):
             for _ in range(kills):
                 time.sleep(URL_KILL_PAUSE_S)
-                flood.keep_up()
-                supervisor.kill_busy_worker(with_proxy=False)
+                supervisor.kill_busy_worker(with_proxy=False, keep_up=flood.keep_up)
         time.sleep(row.program.recovery_s)
         flood.finish()
         wait_for_late_jobs(ledger, arguments.late_s)
@@ -241,7 +240,6 @@ def fail_both(row: Row, directory: Path, arguments: argparse.Namespace) -> Figur
         "jobs": len(jobs),
         **{state: states[state] for state in ("SUCCESS", "FAILURE", "PENDING")},
         "started twice": sum(len(ledger.lines("started").get(job, ())) > 1 for job in jobs),
-        "duplicated": ledger.repeated(jobs).total(),
         "restarts": supervisor.restarts,
     }
     return {column: str(count) for column, count in figures.items()}

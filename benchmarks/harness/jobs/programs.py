@@ -10,7 +10,7 @@ import sys
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple, Self
@@ -217,17 +217,21 @@ class Supervisor:
             yield self._workers
             self._start_workers()
 
-    def kill_busy_worker(self, *, with_proxy: bool) -> None:
+    def kill_busy_worker(
+        self, *, with_proxy: bool, keep_up: Callable[[], None] = lambda: None
+    ) -> None:
         """Sends SIGKILL to the next worker while it is running a job, and replaces it.
 
         Args:
             with_proxy: whether to kill the worker's own proxy too, if it has one.
+            keep_up: called while it waits, so that the workers do not run out of jobs.
         """
         number = self._kills % len(self._workers)
         self._kills += 1
 
         def is_busy() -> bool:
             self._ledger.read()
+            keep_up()
             return self._ledger.is_busy(self._workers[number].pid)
 
         wait_for(is_busy, f"the start of worker {number}")

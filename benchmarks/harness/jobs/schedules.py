@@ -64,6 +64,8 @@ class Schedule(NamedTuple):
                 if ended.wait(_CALM_S):
                     return
                 fault(servers, self.fault_s)
+                for host in servers.hosts:  # a slow restart must not overlap with the next fault
+                    servers.wait_until_serving(host.client)
 
         with ThreadPoolExecutor(1) as thread:
             repeating = thread.submit(repeat)
