@@ -14,7 +14,8 @@ returns all its tasks.
 These corrections use only Celery's own way to settle a task, so they work with any broker.
 
 A worker that was frozen may hold tasks that have been redelivered. So it checks each task at the
-last moment: when a local pool starts it, or before the prefork pool sends it to a child.
+last moment: when a local pool starts it, or before the prefork pool sends it to a child. A task
+without `acks_late` is also marked as started before it runs (see `lost`).
 """
 
 # Celery's requests and pools have no types.
@@ -115,10 +116,11 @@ def _revoked(request: Any) -> Any:
         return True
 
 
-def _skip(request: Any, *_: object) -> NoReturn:
-    """Replaces `execute_using_pool` for a lost task."""
+def _skip(worker: Any, request: Any, *_: object) -> None:
+    """Frees a task's place in the pool. `TaskRevokedError` would recurse for each skipped task."""
     worker_state.task_ready(request)
-    raise TaskRevokedError(request.id)
+    if worker.hub is not None:
+        worker.hub.call_soon(worker.controller.semaphore.release)
 
 
 def _submit(request: Any, execute: Any, *arguments: Any, **options: Any) -> Any:
@@ -253,7 +255,8 @@ def _correct_pool(worker: Any) -> None:
             options["timeout_callback"] = local.on_timeout
         elif isinstance(pool, prefork.TaskPool):  # it reports a time limit as an error too
             if _drop_if_redelivered(request, starts=True):  # a child would not wait for the mark
-                raise TaskRevokedError(request.id)
+                _skip(worker, request)
+                return None
             run = _Run(request, handlers)
             options["callback"], options["error_callback"] = run.on_outcome, run.on_error
         result = celery_apply(target, *arguments, **options)
@@ -284,7 +287,7 @@ def _watch_request(sender: Any, request: Any, **_: object) -> None:
         return
     deliveries, tag = _deliveries_of(request), request.message.delivery_tag
     if deliveries and tag in deliveries.lost_tags:
-        request.execute_using_pool = partial(_skip, request)
+        request.execute_using_pool = partial(_skip, sender, request)
         if not report_lost(request):
             deliveries.lost_tags.discard(tag)
         request.acknowledge()
