@@ -458,14 +458,15 @@ def test_mixed_fleet(node, tmp_path):
 
 
 @pytest.mark.parametrize("pool", soak("solo", "gevent"))
-def test_cold_shutdown_keeps_an_early_acknowledgement(node, tmp_path, pool):
+def test_cold_shutdown_does_not_requeue_a_started_task(node, tmp_path, pool):
     with Fleet(tmp_path, node.servers) as fleet, node.redis(1) as store:
         worker = fleet.ready_worker(f"--pool={pool}", task_acks_late=False)
         fleet.send("work", "running", 1000)
         fleet.wait_for("start", "running")
         worker.send_signal(signal.SIGQUIT)
         worker.wait(HANG_S)
-        assert not store.exists("celery", "unacked")
+        assert not store.exists("celery")
+        assert store.hlen("unacked") + store.llen("celery\x06\x16lost") == 1
 
 
 @pytest.mark.parametrize("pool", [*soak("gevent"), EVENTLET])
