@@ -13,8 +13,7 @@ state instead of reading it, and a script stores the next state unless the guess
 # ruff: noqa: ANN401
 
 import weakref
-from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import cached_property
@@ -24,8 +23,10 @@ import redis
 from celery import states
 from celery.app.defaults import DEFAULTS
 from celery.backends import redis as celery_redis
+from celery.exceptions import BackendStoreError
 from celery.result import task_join_will_block
 
+from quorate.celery import reserve
 from quorate.celery.options import outage_options, this_process
 from quorate.celery.results import ResultConsumer, SharedClient
 from quorate.celery.unacked import log
@@ -40,6 +41,9 @@ from quorate_kombu import TRANSPORT_NAME
 
 MAX_SCRIPTED_BYTES = 64 * 1024
 """A larger state is stored without a script, whose memory is limited."""
+MAX_RESERVED_RESULT_BYTES = 512
+"""In a full cluster, a larger result becomes a failure. Results stay for a day, so each must take
+less of the reserve than its task's message frees."""
 
 # The arguments: the new state, the guess, and the seconds until it expires (0 for never).
 _STORE = """local stored = redis.call('GET', KEYS[1])
@@ -57,6 +61,10 @@ class _Guess:
     key: bytes
     value: bytes | None
     is_wrong: bool = False
+
+
+class _Client(SharedClient, reserve.Client):
+    """The connections that the backends share, which can also write to the reserve."""
 
 
 _guess = ContextVar[_Guess | None]("guess", default=None)
@@ -78,20 +86,55 @@ class Backend(celery_redis.RedisBackend):
     def store_result(
         self, task_id: str, result: Any, state: str, *others: Any, **options: Any
     ) -> Any:
+        try:
+            return self._store_by_guess(task_id, result, state, *others, **options)
+        except redis.exceptions.OutOfMemoryError:
+            if not (this_process.is_worker and state in states.ALL_STATES):
+                raise
+        # After an exception, Celery would drop the task, or skip its chain, chord and errbacks.
+        if state in states.READY_STATES:
+            state, result = self._small_outcome(state, result)
+            for request in (options.get("request"), None):  # `result_extended` adds its arguments
+                with suppress(redis.exceptions.OutOfMemoryError), reserve.allowed():
+                    return self._store_by_guess(task_id, result, state, request=request)
+        log.warning("the cluster is full, so task %s cannot store the state %s", task_id, state)
+        return result
+
+    def on_chord_part_return(
+        self, request: Any, state: str, result: Any, *others: Any, **options: Any
+    ) -> Any:
+        try:
+            return super().on_chord_part_return(request, state, result, *others, **options)
+        except redis.exceptions.OutOfMemoryError:
+            if not this_process.is_worker:
+                raise
+        outcome = self._small_outcome(state, result)
+        with reserve.allowed():
+            return super().on_chord_part_return(request, *outcome, *others, **options)
+
+    def _small_outcome(self, state: str, result: Any) -> tuple[str, Any]:
+        """Returns the state and result to store in the reserve."""
+        if len(self.encode(self.encode_result(result, state))) <= MAX_RESERVED_RESULT_BYTES:
+            return state, result
+        outcome = type(result).__name__ if isinstance(result, BaseException) else "result"
+        reason = f"the task ended with {state}, but its {outcome} does not fit: raise maxmemory"
+        return states.FAILURE, BackendStoreError(reason)
+
+    def _store_by_guess(
+        self, task_id: str, result: Any, state: str, *others: Any, **options: Any
+    ) -> Any:
         key, last = self.get_key_for_task(task_id), self._next_guess
         guess = _Guess(key, last.value if last.key == key else None)
-        with _unless_full(task_id) if state in (states.STARTED, states.RETRY) else nullcontext():
-            token = _guess.set(guess)
-            try:
-                stored = super().store_result(task_id, result, state, *others, **options)
-            finally:
-                _guess.reset(token)
-            if guess.is_wrong:
-                return super().store_result(task_id, result, state, *others, **options)
-            if state not in states.READY_STATES:  # Celery would not try to overwrite a success
-                self._next_guess = guess
-            return stored
-        return result
+        token = _guess.set(guess)
+        try:
+            stored = super().store_result(task_id, result, state, *others, **options)
+        finally:
+            _guess.reset(token)
+        if guess.is_wrong:
+            return super().store_result(task_id, result, state, *others, **options)
+        if state not in states.READY_STATES:  # Celery would not try to overwrite a success
+            self._next_guess = guess
+        return stored
 
     def get(self, key: bytes) -> Any:
         guess = _guess.get()
@@ -124,14 +167,6 @@ class Backend(celery_redis.RedisBackend):
     def _encoder(self) -> Any:
         return self.client.get_encoder()
 
-    def mark_as_failure(self, task_id: str, *arguments: Any, **options: Any) -> None:
-        with _unless_full(task_id):
-            super().mark_as_failure(task_id, *arguments, **options)
-
-    def mark_as_revoked(self, task_id: str, *arguments: Any, **options: Any) -> None:
-        with _unless_full(task_id):
-            super().mark_as_revoked(task_id, *arguments, **options)
-
     def _params_from_url(self, url: str, defaults: dict[str, Any]) -> dict[str, Any]:
         if str(self.app.conf.result_backend).startswith(f"{TRANSPORT_NAME}+"):
             check_nothing_is_ignored([url])
@@ -151,20 +186,9 @@ class Backend(celery_redis.RedisBackend):
         plain = [each for each in options.items() if isinstance(each[1], str | float | int | None)]
         clients, key = _clients.setdefault(self.app, {}), (self.url, *plain)
         if key not in clients:
-            clients[key] = SharedClient(options)
+            clients[key] = _Client(options)
         return clients[key]
 
     def as_uri(self, include_password: bool = False) -> str:  # noqa: FBT001, FBT002
         url: str = self.url or "redis://"
         return url if include_password else hide_passwords(url)
-
-
-@contextmanager
-def _unless_full(task_id: str) -> Iterator[None]:
-    """Logs `OOM` in a worker. After an exception, Celery would drop the task or never settle it."""
-    try:
-        yield
-    except redis.exceptions.OutOfMemoryError as error:
-        if not this_process.is_worker:
-            raise
-        log.warning("cannot store the state of task %s: %s", task_id, error)

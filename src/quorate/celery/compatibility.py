@@ -109,7 +109,7 @@ NAMES = (
     Name("ResultConsumer", _BACKEND, used_by=_RESULTS),
     Name("as_uri(include_password)", _BACKEND),
     Name("mark_as_failure(task_id, exc)", _BACKEND, used_by=_REQUESTS),
-    Name("mark_as_revoked(task_id)", _BACKEND, used_by=_REQUESTS),
+    Name("on_chord_part_return(request, state, result)", _BACKEND, used_by=_BASE_RESULTS),
     Name("on_task_call(producer, task_id)", _BACKEND, used_by="celery.app.base"),
     Name("store_result(task_id, result, state)", _BACKEND, used_by=_BASE_RESULTS),
     Name("get(key)", _BACKEND, used_by=_BASE_RESULTS),

@@ -18,7 +18,8 @@ from typing import Any
 from urllib.parse import quote, unquote, urlsplit
 
 import redis
-from celery import signals
+from celery import current_app, signals
+from celery.app.task import Context
 from celery.exceptions import Reject
 from kombu.exceptions import OperationalError
 from kombu.transport import redis as kombu_redis
@@ -29,6 +30,7 @@ from quorate.celery import urls
 from quorate.celery.consuming import ConsumingChannel
 from quorate.celery.events import EventChannel
 from quorate.celery.options import outage_options, this_process
+from quorate.celery.reserve import is_sending_follow_up, unwrap_oom
 from quorate.celery.unacked import log
 from quorate.client.core.errors import OutcomeUnknownError
 from quorate.client.redis_py.blocking_connection import BlockingOnceConnection
@@ -39,6 +41,9 @@ _RECONNECT_TIMEOUT_S = 1.0
 """Limits each of kombu's attempts to reconnect. On a slow network link, set `socket_timeout`."""
 _PUSH_RETRY = """#!lua flags=allow-oom
 redis.call('LPUSH', KEYS[1], ARGV[1])"""
+# The key never exists. Deleting it gives all follow-ups one account, apart from that of retries.
+_USE_ACCOUNT = """#!lua flags=allow-oom
+redis.call('DEL', KEYS[1])"""
 
 _connected_before: weakref.WeakSet[Any] = weakref.WeakSet()
 """kombu's connections, which get a new transport after an error."""
@@ -65,13 +70,32 @@ class _Channel(ConsumingChannel, EventChannel):
         try:
             super()._put(queue, message, **options)
         except redis.exceptions.OutOfMemoryError:
-            if not (this_process.is_worker and message["headers"].get("retries")):
-                raise
-            # A retry replaces the running task, so it may use the reserve of a full cluster.
             key = self._q_for_pri(queue, self._get_message_priority(message))
-            with self.conn_or_acquire() as client:
-                client.register_script(_PUSH_RETRY)([key], [dumps(message)])
+            if this_process.is_worker and message["headers"].get("retries"):
+                # A retry replaces the running task, so it may use the reserve of a full cluster.
+                with self.conn_or_acquire() as client:
+                    client.register_script(_PUSH_RETRY)([key], [dumps(message)])
+            elif is_sending_follow_up():
+                self._put_follow_up(key, message)
+            else:
+                raise
         self._pushes += 1
+
+    def _put_follow_up(self, key: str, message: Any) -> None:
+        """Pushes a task into the reserve, or lets it fail as if it had run."""
+        account = f"{self.global_keyprefix or ''}{self.unacked_key}_follow_ups"
+        try:
+            with self.conn_or_acquire() as client, unwrap_oom():
+                transaction = client.pipeline().eval(_USE_ACCOUNT, 1, account)
+                transaction.lpush(key, dumps(message)).execute()
+        except redis.exceptions.OutOfMemoryError:
+            unsent = self.Message(message, channel=self, accept=[message["content-type"]])
+            body = unsent.decode()  # in Celery's first protocol, it contains the headers
+            request = Context(body if isinstance(body, dict) else unsent.headers | body[2])
+            request.delivery_info = unsent.delivery_info
+            log.error("the cluster is full, so task %s fails without running", request.id)
+            error = OperationalError("the task does not fit into its queue: raise maxmemory")
+            current_app.backend.mark_as_failure(request.id, error, request=request)
 
     def _create_client(self, asynchronous: bool = False) -> Any:  # noqa: FBT001, FBT002
         """Reuses the client of the current pool. kombu would build one for each command."""
@@ -172,14 +196,17 @@ def _read_urls(client: Any) -> None:
     client.hostname = client.alt[0]
 
 
-def _requeue_unsent_retry(retval: object = None, **_: object) -> None:
-    """Keeps a task whose retry could not be sent. Celery would drop it."""
+def _requeue_unsent_retry(task: Any, retval: object = None, **_: object) -> None:
+    """Keeps a task whose retry could not be sent, or stores its failure. Celery would drop it."""
     if isinstance(retval, Reject):
         reasons = (retval.reason, getattr(retval.reason, "__cause__", None))  # kombu may wrap it
         is_unsent = isinstance(retval.reason, OperationalError | RuntimeError)
         if any(isinstance(each, redis.exceptions.OutOfMemoryError) for each in reasons):
-            log.warning("no room for a retry, so its task runs again at once: raise maxmemory")
-            retval.requeue = True
+            retval.requeue = True  # without `acks_late`, this only keeps Celery from failing it too
+            if task.acks_late:
+                log.warning("no room for a retry, so its task runs again at once: raise maxmemory")
+            else:
+                task.backend.mark_as_failure(task.request.id, retval.reason, request=task.request)
         elif is_unsent and any(isinstance(each, redis.ConnectionError) for each in reasons):
             retval.requeue = True  # Celery's own result backend does not wait for the cluster
 
