@@ -138,6 +138,7 @@ NAMES = (
     Name("revoked()", _REQUEST, used_by=_REQUESTS),
     Name("execute_using_pool(pool)", _REQUEST, used_by="celery.worker.worker"),
     Name("_already_cancelled", _REQUEST, used_by=_REQUESTS),
+    Name("_context", _REQUEST, used_by=_REQUESTS),
     Name("task_received", "celery.signals", used_by="celery.worker.strategy"),
     Name("active_requests", _STATE),
     Name("reserved_requests", _STATE),
