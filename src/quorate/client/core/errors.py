@@ -237,7 +237,7 @@ def is_slow_write(refusal: ErrorReply) -> bool:
 
 def is_error(reply: object) -> bool:
     """Whether a reply is an error. A parser may turn an error inside an array into an exception."""
-    return isinstance(reply, (ErrorReply, Exception))
+    return issubclass(type(reply), (ErrorReply, Exception))  # `isinstance` is slow to say no
 
 
 def meaning_of(code: str) -> Meaning:

@@ -118,9 +118,9 @@ class _BlockedCall:
         """Ends the command if its client is closing. While draining, acts as an empty queue."""
         client, command = self._client, self._command
         while True:
-            if client.phase in {Phase.CLOSING, Phase.LAST_COMMANDS} and client.pipeline.has_written:
-                raise UnblockedError(READ_UNAVAILABLE if command.is_read else NOT_EXECUTED)
-            if client.phase is not Phase.OPEN:
+            if (phase := client.phase) is not Phase.OPEN:
+                if phase in {Phase.CLOSING, Phase.LAST_COMMANDS} and client.pipeline.has_written:
+                    raise UnblockedError(READ_UNAVAILABLE if command.is_read else NOT_EXECUTED)
                 raise DisconnectError
             if not client.shared.is_draining or command.is_read:
                 return

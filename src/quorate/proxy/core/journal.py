@@ -13,9 +13,10 @@ The entry is erased when nothing was taken, when the element is back, or when th
 accepted the last byte of the client's reply.
 
 The file is a sequence of blocks. A block's first byte is the logarithm of its size, and never
-changes. A checksum, a length and an entry follow. A block whose checksum is wrong is free, so a
-kill during a write does no harm. An entry is replaced by writing a new block and then erasing the
-old one. If a kill leaves both, either is right, because the proxy has not yet acted on the new one.
+changes. A *frame* follows: a checksum, a length and an entry. A block whose checksum is wrong is
+free, so a kill during a write does no harm. A take's reply is appended as a second frame if it
+fits. Otherwise an entry is replaced by writing a new block and then erasing the old one. If a kill
+leaves both, the proxy has not yet acted on the new one, so either is right if it has the element.
 """
 
 import struct
@@ -37,6 +38,7 @@ GROWTH_BYTES: Final = 64 * 1024
 MAX_JOURNAL_BYTES: Final = 128 * 1024 * 1024
 _HEADER: Final = struct.Struct("<II")  # the entry's checksum and length
 _HEADER_BYTES: Final = 8
+_SMALLEST_BLOCK_BYTES: Final = 1024  # has room for most replies
 
 
 class JournalFile(Protocol):
@@ -83,6 +85,17 @@ def cluster_of(pin: ClusterPin) -> ClusterName | None:
     return None if cluster is None else (cluster.cluster_id, cluster.identity)
 
 
+def _frame(content: bytes) -> bytes:
+    return _HEADER.pack(zlib.crc32(content), len(content)) + content
+
+
+def _content_of(frame: bytes) -> bytes:
+    """Returns the content of the frame at the start of these bytes; empty if it is not intact."""
+    length = int.from_bytes(frame[4:_HEADER_BYTES], "little")
+    content = frame[_HEADER_BYTES : _HEADER_BYTES + length]
+    return content if frame.startswith(_frame(content)) else b""
+
+
 class Record:
     """The `TakeRecord` of one take. It is *open* while it has an entry in the file."""
 
@@ -109,11 +122,14 @@ class Record:
         self.block: _Block | None = None
         """None unless the record is open."""
         self._is_inherited = False
+        self._used_bytes = 0  # of the block
 
-    def load(self, entry: _Entry, block: _Block) -> None:
+    def load(self, entry: _Entry, block: _Block, reply: bytes) -> None:
         self.has_taken, self.place, self.cluster = entry[5], entry[6], entry[7]
         self.written_at, self.reply, self.block = entry[8], entry[9], block
-        self._is_inherited = True
+        self._is_inherited, self._used_bytes = True, block[1]
+        if reply:
+            self.has_taken, self.place, self.reply = True, None, reply
 
     def note_sent(self, command: Words, session: BatchSession, seq: int, now: int) -> None:
         self.command, self.place = command, (session.id, session.token, seq, session.next_seq)
@@ -134,7 +150,12 @@ class Record:
             self.close()
         else:
             self.has_taken, self.place = True, None
-            self._write(reply.data, now)
+            block, used_bytes = self.block, self._used_bytes + _HEADER_BYTES + len(reply.data)
+            if block is None or used_bytes > block[1]:
+                self._write(reply.data, now)
+            else:
+                self._journal.write(block[0] + self._used_bytes, _frame(reply.data))
+                self._used_bytes = used_bytes
 
     def _write(self, reply: bytes, now: int) -> None:
         """Replaces its entry in the file. Without room, the take proceeds unrecorded."""
@@ -152,15 +173,15 @@ class Record:
             now,
             reply,
         )
-        block = journal.add(_encoder.encode(entry))
+        block = journal.add(frame := _frame(_encoder.encode(entry)))
         if block is None and (self.block is not None or not self.has_taken):  # only once
             journal.counters.count_takes(unjournaled=1)
         self.close()
-        self.block = block
+        self.block, self._used_bytes = block, 1 + len(frame)
 
     def close(self) -> None:
         if self.block is not None:
-            self._journal.erase(self.block)
+            self._journal.erase(self.block, self._used_bytes)
             self.block = None
 
 
@@ -190,30 +211,34 @@ class Journal:
             if not _HEADER_BYTES < size <= len(data) - offset:
                 break
             self._end += size
-            checksum, length = _HEADER.unpack_from(data, offset + 1)
-            begin = offset + 1 + _HEADER_BYTES
-            if not 0 < length < size or zlib.crc32(data[begin : begin + length]) != checksum:
-                self._free[size].append((offset, size))
+            if not (content := _content_of(frames := data[offset + 1 : self._end])):
+                if not frames.strip(b"\0"):  # else a torn erasure may have left a reply
+                    self._free[size].append((offset, size))
                 continue
-            entry: _Entry = _decoder.decode(data[begin : begin + length])
-            if file.is_original and entry[0] in records:
-                records[entry[0]].close()
-            records[entry[0]] = Record(self, entry[0], entry[1], entry[2], entry[3], entry[4])
-            records[entry[0]].load(entry, (offset, size))
+            entry: _Entry = _decoder.decode(content)
+            record = Record(self, entry[0], entry[1], entry[2], entry[3], entry[4])
+            record.load(entry, (offset, size), _content_of(frames[_HEADER_BYTES + len(content) :]))
             self.open_records += 1
+            if (other := records.setdefault(entry[0], record)) is not record:
+                records[entry[0]], spare = (record, other) if record.has_taken else (other, record)
+                if file.is_original:
+                    spare.close()
         return [records[number] for number in sorted(records)]
 
-    def add(self, entry: bytes) -> _Block | None:
-        """Writes an entry into a free block. Returns None if there is no room."""
-        block = self._allocate(1 << (_HEADER_BYTES + len(entry)).bit_length())
-        if block is not None and self._file is not None:
-            self._file.write(block[0] + 1, _HEADER.pack(zlib.crc32(entry), len(entry)) + entry)
+    def add(self, frame: bytes) -> _Block | None:
+        """Writes a frame into a free block. Returns None if there is no room."""
+        block = self._allocate(max(_SMALLEST_BLOCK_BYTES, 1 << len(frame).bit_length()))
+        if block is not None:
+            self.write(block[0] + 1, frame)
             self.open_records += 1
         return block
 
-    def erase(self, block: _Block) -> None:
+    def write(self, offset: int, data: bytes) -> None:
         assert self._file is not None
-        self._file.write(block[0] + 1, bytes(block[1] - 1))
+        self._file.write(offset, data)
+
+    def erase(self, block: _Block, used_bytes: int) -> None:
+        self.write(block[0] + 1, b"\0" * (used_bytes - 1))
         self._free[block[1]].append(block)
         self.open_records -= 1
 

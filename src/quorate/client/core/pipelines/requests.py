@@ -150,8 +150,8 @@ class LinkRequest:
             self.records[position].close()
 
     def unanswered_records(self) -> list[tuple[int, TakeRecord]]:
-        answered = len(self.replies)
-        return [each for each in (self.records or {}).items() if each[0] >= answered]
+        records, answered = self.records or {}, len(self.replies)
+        return [(at, record) for at, record in records.items() if at >= answered]
 
     def put_back_with(self, undo: Words, position: int) -> "LinkRequest":
         """Returns the write that reverses one of its commands, and continues that one's record."""

@@ -20,7 +20,7 @@ first slice would never find out that it needs another node.
 import math
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, Final
 
 from quorate.client.core.errors import is_error
 from quorate.client.core.pipelines.errors import NoRouteError
@@ -31,17 +31,17 @@ from quorate.client.core.pops import ATTEMPT, POPS, undo_of
 from quorate.client.core.settings import ClerkSettings
 from quorate.protocol.integers import MAX_INTEGER
 
-_TIMEOUT_AT = {
+_TIMEOUT_AT: Final = {
     **dict.fromkeys([b"BLPOP", b"BRPOP", b"BZPOPMIN", b"BZPOPMAX", b"BLMOVE", b"BRPOPLPUSH"], -1),
     **dict.fromkeys([b"BLMPOP", b"BZMPOP"], 1),
 }
 STREAM_OPTIONS = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
 """The number of words of each option before `STREAMS`."""
 
-MAY_BLOCK = frozenset({*_TIMEOUT_AT, b"XREAD", b"XREADGROUP"})
+MAY_BLOCK: Final = frozenset({*_TIMEOUT_AT, b"XREAD", b"XREADGROUP"})
 
 
-class BlockingCommand(NamedTuple):
+class BlockingCommand:
     """A command that waits if it finds nothing.
 
     Attributes:
@@ -50,18 +50,11 @@ class BlockingCommand(NamedTuple):
         timeout_us: that timeout; 0 for no limit.
     """
 
-    words: Words
-    timeout_at: int
-    timeout_us: int
-
-    @property
-    def is_read(self) -> bool:
-        return self.words[0].upper() == b"XREAD"
-
-    @property
-    def is_pop(self) -> bool:
+    def __init__(self, words: Words, timeout_at: int, timeout_us: int) -> None:
+        self.words, self.timeout_at, self.timeout_us = words, timeout_at, timeout_us
+        self.is_read = (name := words[0].upper()) == b"XREAD"
+        self.is_pop = name in POPS
         """Whether the reply is the only copy of the elements that the command removes."""
-        return self.words[0].upper() in POPS
 
 
 def blocking_command(words: Words) -> BlockingCommand | None:
@@ -190,7 +183,7 @@ class BlockingCalls:
             if is_error(fixed := value_of(reply)):
                 return (yield from self._own_error(command, reply))
             if isinstance(fixed, list):
-                command = command._replace(words=fixed)
+                command = BlockingCommand(fixed, command.timeout_at, command.timeout_us)
         while not (is_empty and self._is_over):
             reply = yield from self._wait(partial(self._read_at, command), may_end=is_empty)
             if value_of(reply) is not None:

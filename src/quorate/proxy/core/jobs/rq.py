@@ -23,7 +23,7 @@ class RqRules(JobRules):
         super().__init__([*_WORKER_KEYS])
 
     def outage_policy(self, name: bytes, command: Words, client: ClientTraits) -> OutagePolicy:
-        if len(command) < 2 or not command[1].startswith(_WORKER_KEYS[name]):
+        if len(command) < 2 or not any(command[1].startswith(key) for key in _WORKER_KEYS[name]):
             return FAIL
         return (
             FAIL if name == b"HSET" and _SIGNS_OF_LIFE.isdisjoint(command[2::2]) else WAIT_AS_WORKER
