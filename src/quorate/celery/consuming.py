@@ -21,7 +21,6 @@ from typing import Any
 import redis
 from kombu.transport import redis as kombu_redis
 
-from quorate.celery.deliveries import Deliveries
 from quorate.celery.unacked import NO_TICKET, exceeds_size_limit, log
 
 NO_ROOM_PAUSE_S = 1.0
@@ -36,7 +35,6 @@ SLOT_CHECK_INTERVAL_S = 0.002
 class ConsumingChannel(kombu_redis.Channel):
     """Replaces `BRPOP` while any consumer acknowledges. Needs `BlockingOnceConnection`s."""
 
-    QoS = Deliveries
     _in_poll: Any
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
@@ -45,6 +43,11 @@ class ConsumingChannel(kombu_redis.Channel):
         self._has_oversized_message = False
         self._paused_until = self._warned_at = self._wakes_at = self._checks_lost_at = -math.inf
         super().__init__(*arguments, **options)
+
+    def QoS(self, channel: Any) -> Any:  # noqa: N802 - kombu expects a class
+        from quorate.celery.deliveries import Deliveries  # noqa: PLC0415 - not for a sender
+
+        return Deliveries(channel)
 
     def pool_options(self) -> dict[str, Any]:
         """Returns the options for another pool of connections."""
@@ -74,7 +77,7 @@ class ConsumingChannel(kombu_redis.Channel):
         try:
             super().close()
         finally:
-            if isinstance(self._qos, Deliveries):
+            if self._qos is not None and self.ack_emulation:
                 self._qos.close()
 
     def _queues_in_order(self) -> list[str]:

@@ -11,6 +11,7 @@ import threading
 from typing import Any
 
 from celery import signals
+from celery.concurrency.asynpool import AsynPool
 
 _SHUTDOWN_THREAD = "prefork-timer-shutdown"
 """Celery's name for the thread that acknowledges tasks while the worker waits for its children."""
@@ -33,8 +34,6 @@ def _finish_sent_tasks_at_shutdown(sender: Any, **_: object) -> None:
     with the whole task still runs it, and then waits for 30 s because nobody reads the result. A
     child with only a part of a large task waits forever.
     """
-    from celery.concurrency.asynpool import AsynPool  # noqa: PLC0415 - a sender does not need it
-
     pool, children, celery_flush = sender.pool, sender.pool._pool, sender.pool.flush
     if not isinstance(children, AsynPool):
         return
