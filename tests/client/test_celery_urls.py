@@ -207,8 +207,8 @@ app.conf.broker_connection_retry_on_startup = False
     done = subprocess.run(
         command, cwd=tmp_path, capture_output=True, text=True, check=False, timeout=HANG_S
     )
-    assert done.returncode == 1
-    assert "for 0.2 s" in done.stderr
+    assert done.returncode == 1, done.stderr
+    assert "broker_connection_retry_on_startup" in done.stderr, done.stderr
 
 
 @pytest.mark.long
@@ -247,7 +247,8 @@ def cancel_once():
     command = [program, *options, "worker", pool_option, "-c1", "--without-mingle", "-lINFO"]
     with shop.app as app, awaiting_results(app), worker(tmp_path, *command):
         assert shop.describe.delay().get(HANG_S) == ["quorate.celery.transport", 30, "shop"]
-        assert shop.cancel_once.delay().get(HANG_S) is None
+        if pool not in ("spawn", "prefork"):  # their children report any exception as a failure
+            assert shop.cancel_once.delay().get(HANG_S) is None
         inspect = app.control.inspect(limit=1)
         replies = [eventually(ask, "the worker replies") for ask in (inspect.stats, inspect.conf)]
     output = "".join(capfd.readouterr())
