@@ -23,7 +23,7 @@ import redis
 from celery import states
 from celery.app.defaults import DEFAULTS
 from celery.backends import redis as celery_redis
-from celery.exceptions import BackendStoreError
+from celery.exceptions import BackendStoreError, ChordError
 from celery.result import task_join_will_block
 
 from quorate.celery import reserve
@@ -109,8 +109,12 @@ class Backend(celery_redis.RedisBackend):
             if not this_process.is_worker:
                 raise
         outcome = self._small_outcome(state, result)
-        with reserve.allowed():
-            return super().on_chord_part_return(request, *outcome, *others, **options)
+        try:
+            with reserve.allowed():
+                return super().on_chord_part_return(request, *outcome, *others, **options)
+        except redis.exceptions.OutOfMemoryError:
+            error = ChordError(f"the part {request.id} does not fit: raise maxmemory")
+            return self.chord_error_from_stack(self.app.signature(request.chord), error)
 
     def _small_outcome(self, state: str, result: Any) -> tuple[str, Any]:
         """Returns the state and result to store in the reserve."""

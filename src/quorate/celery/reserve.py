@@ -65,7 +65,7 @@ class Client(redis.Redis):
 
     def execute_command(self, *arguments: Any, **options: Any) -> Any:
         try:
-            return super().execute_command(*arguments, **options)
+            return super().execute_command(*arguments, **options)  # type: ignore[no-untyped-call]
         except redis.exceptions.OutOfMemoryError:
             if not (_is_allowed.get() or is_sending_follow_up()):
                 raise
@@ -76,6 +76,8 @@ class Client(redis.Redis):
 
 
 class _Pipeline(redis.client.Pipeline):
+    transaction: Any  # a flag that hides the client's method
+
     def execute(self, raise_on_error: bool = True) -> Any:  # noqa: FBT001, FBT002
         commands, may_retry = self.command_stack, self.transaction and not self.watching
         try:
