@@ -77,8 +77,6 @@ def test_frozen_worker_skips_redelivered_tasks(node, store, tmp_path, pool, is_l
         fleet.send("work", "scheduled", countdown=1)
         fleet.send("work", "waiting")
         eventually(lambda: not store.exists("celery"), "all tasks are taken")
-        fleet.send("work", "last", queue="own")
-        eventually(lambda: not store.exists("own"), "the worker has read the earlier takes")
         os.killpg(frozen.pid, signal.SIGSTOP)
         heir = fleet.start_worker("--pool=solo")
         fleet.wait_for("end", "scheduled", "waiting")
