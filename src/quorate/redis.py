@@ -4,7 +4,8 @@ from importlib import import_module
 from typing import Any
 
 from quorate import asyncio
-from quorate.client.redis_py.blocking import BlockingConnectionPool, ConnectionPool, Redis
+from quorate.client.redis_py.blocking import BlockingConnectionPool, Redis
+from quorate.client.redis_py.blocking_connection import ConnectionPool
 from quorate.client.redis_py.names import attribute_of
 
 __all__ = [
