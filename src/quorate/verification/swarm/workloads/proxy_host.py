@@ -36,7 +36,11 @@ from quorate.verification.swarm.workloads.base import Script, Workload
 _LIVES_US = (10_000, 300_000, 3_000_000)
 """The possible upper limits for a proxy's life, and for its time beside a successor."""
 _WRITE_WAIT_US = 1_000_000
-"""How long a kill waits for the journal write that it is meant to tear."""
+"""How long a kill waits for the journal write at which it is aimed."""
+_OPEN_TAKE_US = (2, 2, 2_000)
+"""The possible upper limits for the time between a take's record and a kill that is aimed at it."""
+_USER = b"default"
+"""Each record in a journal contains this name."""
 
 
 class ProxiedWorkload(Workload):
@@ -240,6 +244,8 @@ class ProxyProcess(SimulatedProxyHost):
         self.journals: list[_MemoryJournal] = []
         self.writes_left = 0
         """The proxy dies in the journal write that reduces this to 0."""
+        self.dies_after_record = False
+        """Whether it dies soon after its next record. Takes are too brief to be hit by chance."""
         self.unmarked_reply = b""
         """The last reply, until the next journal write is complete."""
         route = run.route._replace(cluster=KnownCluster(run.route.cluster.given), pin=ClusterPin())
@@ -275,10 +281,10 @@ class ProxyProcess(SimulatedProxyHost):
         run.scheduler.after(delay_us, self._kill_soon)
 
     def _kill_soon(self) -> None:
-        self.writes_left = self.run.rng.randint(1, 8)
-        self.run.scheduler.after(
-            self.run.rng.choice((0, _WRITE_WAIT_US, _WRITE_WAIT_US)), self.kill
-        )
+        rng = self.run.rng
+        self.writes_left, self.dies_after_record = rng.randint(1, 8), rng.random() < 0.6
+        is_aimed = self.dies_after_record or rng.random() < 0.7
+        self.run.scheduler.after(_WRITE_WAIT_US if is_aimed else 0, self.kill)
 
     def kill(self, *, in_write: bool = False) -> None:
         if self.is_dead:
@@ -290,7 +296,7 @@ class ProxyProcess(SimulatedProxyHost):
         if not in_write:  # a mark must not wait for a later event
             self.unmarked_reply = b""
         run.orphans += [each.data for each in self.journals]
-        in_use = [each for each in self.journals if b"default" in each.data]  # a record's user
+        in_use = [each for each in self.journals if _USER in each.data]
         run.counts["kills with open takes"] += bool(in_use)
         run.counts["kills in a journal write"] += in_write
         run.counts["kills in a partition"] += run.cluster.network.is_partitioned
@@ -335,7 +341,10 @@ class _MemoryJournal:
         if (host := self._host).is_dead:  # its exception handlers still run
             return
         host.writes_left -= 1
-        if host.writes_left == 0:
+        if host.dies_after_record and _USER in data:
+            rng = host.run.rng
+            host.run.scheduler.after(rng.randrange(1, rng.choice(_OPEN_TAKE_US)), host.kill)
+        elif host.writes_left == 0 and not host.dies_after_record:
             for position, byte in enumerate(data, offset):
                 self.data[position] = host.run.rng.choice((byte, self.data[position]))
             host.kill(in_write=True)
