@@ -236,6 +236,11 @@ class SimulatedClientLinks:
         self._max_batches = rng.choice(_MAX_BATCHES)
         self._used: dict[SimulatedDriver[Any], None] = {}
 
+    @property
+    def dialed_at(self) -> int:
+        """When the newest of the links in use was dialed."""
+        return max((driver.dialed_at for driver in self._used), default=0)
+
     def new_caller(self, timeout_us: int | None) -> SimulatedCaller:
         slice_us = slice_for(self._route.settings)
         state = ClientState(self._route.profile, timeout_us, slice_us=slice_us)

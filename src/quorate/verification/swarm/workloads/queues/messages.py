@@ -1,38 +1,48 @@
-"""Tests Pub/Sub with plain subscribers, publishing directly, in transactions and from scripts.
+"""Tests Pub/Sub, with messages from commands, transactions, scripts and keyspace events.
 
-All subscribers must see the messages in the same order, without gaps or duplicates.
+From its confirmation until its end, a subscription must receive exactly the log's messages, in the
+log's order. The messages are also compared with the publishers' replies, because replaying the log
+uses the code under test.
 """
 
-from collections import deque
+from collections import defaultdict
+from collections.abc import Iterator
 from functools import partial
 from itertools import pairwise
 
 import msgspec
 
-from quorate.simulator.checks.history import NEVER, NumberedWrite, find_overtaken
+from quorate.kv.data.events.records import Published
+from quorate.kv.machine import KeyValueMachine
+from quorate.replica.replicated_state import ReplicatedState
+from quorate.replica.sessions import SessionTable
+from quorate.simulator.checks.history import NEVER, NumberedWrite
+from quorate.simulator.cluster import SimulatedCluster
 from quorate.simulator.violations import HistoryError
 from quorate.verification.swarm.workloads.queues.base import (
-    PAUSE_US,
     DrawnCall,
-    ListeningClient,
     QueueRun,
     error_code,
 )
-from quorate.wire.resp_client import ReceivedReply
 
 CHANNELS = ("news-a", "news-b")
 PATTERN = "news-*"
 """Matches all of `CHANNELS`."""
+_SHARD_CHANNEL = "shard-news"
+_KEY_EVENTS = "__keyevent@0__:hincrbyfloat"
+"""No other workload causes this event. Its message is the key."""
+TOPICS = {**dict.fromkeys((*CHANNELS, _KEY_EVENTS), ""), PATTERN: "P", _SHARD_CHANNEL: "S"}
+"""The prefix of `SUBSCRIBE` and `UNSUBSCRIBE` for each topic."""
 
 
 # ---------------------------------------------------------------------- the check
 
 
 class RecordedSubscription(msgspec.Struct, eq=False):
-    """One subscription on one connection."""
+    """One subscription, until it ends or its client is told of a gap."""
 
     topic: str
-    """One of `CHANNELS`, or `PATTERN`."""
+    """One of `TOPICS`."""
     begun: int
     confirmed: int = NEVER
     messages: list[int] = []
@@ -51,6 +61,8 @@ class MessageHistory:
         self._messages: dict[int, NumberedWrite] = {}
         self._channels: dict[int, str] = {}
         self._subscriptions: list[RecordedSubscription] = []
+        self.arrivals: defaultdict[object, list[int]] = defaultdict(list)
+        """The messages of all of a client's subscriptions, in the order of their arrival."""
 
     def add_message(self, channel: str, message: NumberedWrite) -> None:
         self._messages[message.number], self._channels[message.number] = message, channel
@@ -80,41 +92,42 @@ class MessageHistory:
             and number not in subscription.messages
         ]
 
-    def check(self) -> None:
-        """Raises `HistoryError` if a subscription has a gap, or saw a different order."""
+    def check(self, logged: list[int]) -> None:
+        """Raises `HistoryError` if a subscriber's messages are not those of the log."""
+        places = {number: place for place, number in enumerate(logged)}
         for subscription in self._subscriptions:
-            messages = [self._messages[number] for number in subscription.messages]
-            if refused := [message.number for message in messages if message.is_refused]:
+            numbers = subscription.messages
+            messages = [self._messages[number] for number in numbers]
+            if refused := [m.number for m in messages if m.is_refused or m.number not in places]:
                 raise HistoryError(f"{subscription} got {refused}, which were refused or undone")
-            if pair := find_overtaken(messages):
-                raise HistoryError(f"{subscription} got {pair[1].number} before {pair[0].number}")
             until = max([subscription.complete_at, *(message.begun for message in messages)])
-            if missed := self.lacks(subscription, until):
+            span = logged[places[numbers[0]] : places[numbers[-1]]] if numbers else []
+            due = {number for number in span if self._matches(number, subscription.topic)}
+            if missed := self.lacks(subscription, until) or sorted(due - set(numbers)):
                 raise HistoryError(f"{subscription} has a gap: it lacks {missed}")
-        for topic in (*CHANNELS, PATTERN):
-            self._check_neighbours(topic)
-
-    def _check_neighbours(self, topic: str) -> None:
-        """Checks that each message of a topic has the same neighbours in all subscriptions."""
-        successors: dict[int, int] = {}
-        predecessors: dict[int, int] = {}
-        for subscription in self._subscriptions:
-            if subscription.topic not in {topic, PATTERN}:
-                continue
-            numbers = [each for each in subscription.messages if self._matches(each, topic)]
+        for numbers in self.arrivals.values():
             for first, second in pairwise(numbers):
-                known = predecessors.setdefault(second, first), successors.setdefault(first, second)
-                if known != (first, second):
-                    raise HistoryError(
-                        f"there is a gap or a second order: {subscription} got {second} right "
-                        f"after {first}, and another one did not"
-                    )
+                if places[second] < places[first]:
+                    raise HistoryError(f"message {first} has overtaken message {second}")
 
     def _matches(self, number: int, topic: str) -> bool:
-        return topic in {PATTERN, self._channels[number]}
+        return self._channels[number] in (CHANNELS if topic == PATTERN else (topic,))
 
 
-# ---------------------------------------------------------------------- the clients
+def logged_messages(cluster: SimulatedCluster) -> Iterator[int]:
+    """Replays the committed log, and yields the numbers of the messages that it publishes."""
+    machine, settings = KeyValueMachine(), cluster.settings.node
+    sessions = SessionTable(settings.sessions)
+    state = ReplicatedState(machine, sessions, latest_level=settings.levels.highest)
+    machine.listen()
+    for entry in cluster.invariants.log:
+        state.apply(entry)
+        for event in machine.take_events():
+            if isinstance(event, Published) and event.channel.decode() in TOPICS:
+                yield int(event.message)
+
+
+# ---------------------------------------------------------------------- the publishers
 
 _IN_SCRIPT = "EVAL redis.call('PUBLISH','{0}',{1})"
 _WAYS = (
@@ -124,8 +137,8 @@ _WAYS = (
 )
 _UNDONE = f"{_IN_SCRIPT}pcall(string.rep,'x',2e9) 0"
 _UNDONE_SHARE = 0.1
-_ACTION_PAUSES_US = (2 * PAUSE_US, 10 * PAUSE_US)
-"""The longest time between two commands of a subscriber; each subscriber draws one."""
+_WAYS_BY_CHANNEL = {_SHARD_CHANNEL: "SPUBLISH {0} {1}", _KEY_EVENTS: "HINCRBYFLOAT {1} f 1"}
+_DRAWN_CHANNELS = (*CHANNELS, *CHANNELS, *_WAYS_BY_CHANNEL)
 
 
 class Messages:
@@ -134,89 +147,25 @@ class Messages:
     def __init__(self, run: QueueRun) -> None:
         self.history = MessageHistory()
         self._run = run
+        self._has_key_events = False
 
     def draw_message(self, channel: str = "") -> DrawnCall:
         """Returns a plain `PUBLISH` to `channel`; by default, a random method and channel."""
         rng, message = self._run.rng, self._run.begin_write()
         way = _UNDONE if rng.random() < _UNDONE_SHARE else rng.choice(_WAYS)
-        way, channel = (_WAYS[0], channel) if channel else (way, rng.choice(CHANNELS))
+        way, channel = (_WAYS[0], channel) if channel else (way, rng.choice(_DRAWN_CHANNELS))
+        if channel == _KEY_EVENTS and not self._has_key_events:
+            return DrawnCall("CONFIG SET notify-keyspace-events Eh", self._end_configuration)
+        way = _WAYS_BY_CHANNEL.get(channel, way)
         self.history.add_message(channel, message)
         message.is_refused = way is _UNDONE
         end = self._end_undone if way is _UNDONE else partial(self._run.end_write, message)
         return DrawnCall(way.format(channel, message.number), end)
 
+    def _end_configuration(self, reply: object) -> None:
+        self._has_key_events |= not self._run.has_failed(reply)
+
     def _end_undone(self, reply: object) -> None:
         if not error_code(reply):
             raise HistoryError(f"a script beyond its limit has answered {reply!r}")
         self._run.counts["messages undone"] += "undone" in str(reply)
-
-    def draw_topic(self) -> tuple[str, str]:
-        """Returns a random topic, and its command prefix: `P` for the pattern, or else empty."""
-        topic = self._run.rng.choice((*CHANNELS, PATTERN))
-        return topic, "P" if topic == PATTERN else ""
-
-    def receive(self, subscription: RecordedSubscription | None, number: bytes) -> None:
-        if subscription is None:
-            raise HistoryError(f"message {number!r} has arrived without a subscription")
-        self.history.receive(subscription, int(number), self._run.now)
-        self._run.counts["messages received"] += 1
-
-
-class PlainSubscriber(ListeningClient):
-    """Keeps one subscription at a time on one server. It pings, changes topic, or disconnects."""
-
-    def __init__(self, run: QueueRun, messages: Messages, address: str) -> None:
-        super().__init__(run, [address])
-        self.subscription: RecordedSubscription | None = None
-        """The current subscription, from its request until the unsubscribe is confirmed."""
-        self._messages = messages
-        self._pause_us = run.rng.choice(_ACTION_PAUSES_US)
-        self._prefix = ""
-        self._sent_at: deque[int] = deque()  # the send time of each unanswered command
-
-    @property
-    def is_idle(self) -> bool:
-        return not self._sent_at
-
-    def connected(self) -> None:
-        self._later(self._subscribe, 2)
-
-    def _subscribe(self) -> None:
-        topic, self._prefix = self._messages.draw_topic()
-        self.subscription = self._messages.history.subscribe(topic, self._run.now)
-        self._request(f"{self._prefix}SUBSCRIBE {topic}")
-
-    def _request(self, line: str) -> None:
-        self._sent_at.append(self._run.now)
-        self._send(line)
-
-    def _draw_action(self) -> None:
-        line = self._run.rng.choice(("PING", "PING", "PING", f"{self._prefix}UNSUBSCRIBE", ""))
-        if line:
-            self._request(line)
-        else:
-            self.break_connection()
-
-    def _receive(self, reply: ReceivedReply) -> None:
-        subscription = self.subscription
-        match reply:
-            case [b"message" | b"pmessage", *_, bytes(number)]:
-                self._messages.receive(subscription, number)
-            case [b"subscribe" | b"psubscribe", _, 1] if subscription is not None:
-                self._sent_at.popleft()
-                subscription.confirmed = self._run.now
-                self._later(self._draw_action, self._pause_us)
-            case [b"pong", b""] if subscription is not None:
-                subscription.complete_at = self._sent_at.popleft()
-                self._later(self._draw_action, self._pause_us)
-            case [b"unsubscribe" | b"punsubscribe", _, 0] if subscription is not None:
-                subscription.complete_at, self.subscription = self._sent_at.popleft(), None
-                self._later(self._subscribe)
-            case _ if self._run.has_failed(reply):
-                self.break_connection()
-            case _:
-                raise HistoryError(f"a subscriber has got {reply!r}")
-
-    def _forget_connection(self) -> None:
-        self.subscription = None
-        self._sent_at.clear()

@@ -1,4 +1,4 @@
-"""Tests blocking calls and subscriptions on the client core of `quorate.Redis` and the Clerks.
+"""Tests blocking calls on the client core of `quorate.Redis` and the Clerks.
 
 These clients retry after every node failure. So an outcome is unknown only if the session has lost
 the reply, and the application is then told so.
@@ -15,7 +15,6 @@ from quorate.client.core.errors import (
     SessionExpiredError,
 )
 from quorate.client.core.pipelines.requests import CANCELLED_TIMEOUT_US
-from quorate.client.core.pipelines.subscriber import MessageGap, SubscriberCore, SubscriberRequest
 from quorate.protocol.replies import ErrorReply
 from quorate.simulator.checks.history import NEVER
 from quorate.simulator.client_drivers import (
@@ -37,7 +36,6 @@ from quorate.verification.swarm.workloads.queues.jobs import (
     JobQueues,
     RecordedPop,
 )
-from quorate.verification.swarm.workloads.queues.messages import Messages, RecordedSubscription
 from quorate.verification.swarm.workloads.queues.streams import CREATE_GROUP, Streams
 
 _CANCELLATIONS = (0.0, 0.3)
@@ -46,11 +44,6 @@ _CANCELLED_WITHIN_US = (5_000, 50_000, 500_000)
 _POLL_US = 5_000
 _NOT_EXECUTED = ErrorReply("NOTEXECUTED")
 _UNKNOWN = ErrorReply("UNKNOWN")
-
-
-def _draw_links(run: QueueRun, cluster: KnownCluster) -> SimulatedClientLinks:
-    route = draw_route(cluster, run.rng)
-    return SimulatedClientLinks(route, dial=run.dial, timers=run.scheduler, rng=run.rng)
 
 
 class SessionClient(LinkedClient):
@@ -65,7 +58,10 @@ class SessionClient(LinkedClient):
     ) -> None:
         self._run = run
         self._draw_call = draw_call
-        super().__init__(_draw_links(run, cluster))
+        route = draw_route(cluster, run.rng)
+        super().__init__(
+            SimulatedClientLinks(route, dial=run.dial, timers=run.scheduler, rng=run.rng)
+        )
         self._caller = self._links.new_caller(None)
         self._call: DrawnCall | None = None
         self._is_cancelled = False
@@ -183,50 +179,3 @@ class SessionWorker(SessionClient):
         self._streams.end_group_read(self._name, reply)
         if error_code(reply) and not self._run.is_refusal(reply):
             self._streams.history.exact_consumers.discard(self._name)
-
-
-class SessionSubscriber(LinkedClient):
-    """A subscription that moves between nodes. Each `MessageGap` begins a new record of it."""
-
-    def __init__(self, run: QueueRun, cluster: KnownCluster, messages: Messages) -> None:
-        self.subscription: RecordedSubscription | None = None
-        """The record since the confirmation or the last gap."""
-        self._run = run
-        self._messages = messages
-        super().__init__(_draw_links(run, cluster))
-        self._driver: SimulatedDriver[SubscriberCore] | None = None
-        self._topic, self._prefix = messages.draw_topic()
-
-    @property
-    def is_idle(self) -> bool:
-        return not self._links.late
-
-    def start(self) -> None:
-        if not self._stopped:
-            command = [f"{self._prefix}SUBSCRIBE".encode(), self._topic.encode()]
-            self._driver = driver = self._links.new_subscriber()
-            driver.on_turn = self._read
-            driver.post(lambda core, now: core.submit(SubscriberRequest.of(command), now))
-
-    def close(self) -> None:
-        self.subscription = None
-        driver, self._driver = self._driver, None
-        if driver is not None:
-            driver.post(SubscriberCore.close)
-
-    def _read(self) -> None:
-        while (driver := self._driver) is not None and driver.core.has_unread:
-            match driver.core.take():
-                case [b"message" | b"pmessage", *_, bytes(number)]:
-                    self._messages.receive(self.subscription, number)
-                case MessageGap() | [b"subscribe" | b"psubscribe", _, 1]:
-                    self._begin_record(driver.dialed_at)
-                case error:
-                    assert isinstance(error, NotExecutedError) or self._run.is_refusal(error), error
-                    self.close()
-                    self._run.scheduler.after(PAUSE_US, self.start)
-
-    def _begin_record(self, linked_at: int) -> None:
-        self._run.counts["gaps reported"] += self.subscription is not None
-        self.subscription = self._messages.history.subscribe(self._topic, linked_at)
-        self.subscription.confirmed = self._run.now

@@ -32,14 +32,15 @@ from quorate.verification.swarm.workloads.queues.messages import (
     CHANNELS,
     PATTERN,
     Messages,
-    PlainSubscriber,
+    logged_messages,
 )
-from quorate.verification.swarm.workloads.queues.sessions import (
-    SessionClient,
-    SessionSubscriber,
-    SessionWorker,
-)
+from quorate.verification.swarm.workloads.queues.sessions import SessionClient, SessionWorker
 from quorate.verification.swarm.workloads.queues.streams import Streams
+from quorate.verification.swarm.workloads.queues.subscribers import (
+    ProxiedSubscriber,
+    SessionSubscriber,
+    Subscriber,
+)
 
 _WORKERS = 5
 _EVICTS = 0.5
@@ -60,8 +61,11 @@ class QueueWorkload(QueueRun):
         self._session_workers = [
             SessionWorker(f"session-{number}", self, known, jobs, streams) for number in range(2)
         ]
-        self._subscribers = [PlainSubscriber(self, messages, address) for address in addresses]
-        self._session_subscriber = SessionSubscriber(self, known, messages)
+        self._subscribers = [
+            SessionSubscriber(self, messages.history, known),
+            ProxiedSubscriber(self, messages.history, KnownCluster(known.given)),
+            *(Subscriber(self, messages.history, [address]) for address in addresses),
+        ]
         self._trackers = [TrackingClient(self, counters) for _ in range(2)]
         self._pool = new_pool(self, self.rng.choice(addresses))
         self._has_written_last = False
@@ -72,7 +76,6 @@ class QueueWorkload(QueueRun):
             "worker": [*self._workers],
             "session-worker": [*self._session_workers],
             "subscriber": [*self._subscribers],
-            "session-subscriber": [self._session_subscriber],
             "consumer": [self.scripted(partial(streams.consume, name)) for name in ("a", "b")],
             "follower": [self.scripted(streams.follow)],
             "tracker": [*self._trackers],
@@ -111,11 +114,12 @@ class QueueWorkload(QueueRun):
         yield lambda: "" if self._has_written_last else "the last jobs and messages are refused"
         writer.stop()
         yield lambda: self._describe_sleeper(members) or self._describe_subscriptions(members)
-        for client in (*self._workers, *self._subscribers, *self._trackers, *self._pool):
+        for client in (*self._workers, *self._trackers, *self._pool):
             client.break_connection()
         for worker in self._session_workers:
             worker.cancel()
-        self._session_subscriber.close()
+        for subscriber in self._subscribers:
+            subscriber.close()
         yield lambda: self._describe_leftovers(members)
 
     def _write_last(self, _address: str) -> Script:
@@ -139,9 +143,7 @@ class QueueWorkload(QueueRun):
 
     def _describe_subscriptions(self, members: Members) -> str:
         """Compares the open subscriptions with the messages, and with the cluster's counts."""
-        present = [client.subscription for client in self._subscribers]
-        present.append(self._session_subscriber.subscription)
-        subscriptions = [each for each in present if each is not None]
+        subscriptions = [each for one in self._subscribers for each in one.subscriptions.values()]
         for subscription in subscriptions:
             if missed := self._messages.history.lacks(subscription, NEVER):
                 return f"{subscription} has a gap: it lacks {missed}"
@@ -161,7 +163,7 @@ class QueueWorkload(QueueRun):
 
     def check(self, node: Node) -> None:
         self._jobs.check(node.state.query)
-        self._messages.history.check()
+        self._messages.history.check([*logged_messages(self.cluster)])
         self._streams.check(node.state.query)
 
     @property
