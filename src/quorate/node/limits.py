@@ -2,6 +2,7 @@
 
 import msgspec
 
+from quorate.kv.data.events.subscribers import KEPT_MESSAGE_BYTES
 from quorate.protocol.levels import Since
 from quorate.protocol.number_fields import convert_numbers
 from quorate.wire.resp_limits import LargeRequestLimits, RequestLimits
@@ -47,6 +48,8 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
             message counts once. Over the limit, the clients that are furthest behind are
             disconnected. The same limit applies separately to messages that are waiting to be
             distributed; if they exceed it, all subscribers are disconnected.
+        kept_message_bytes: size of the latest messages that the node keeps, so that subscribers can
+            resume on it. Each message counts 200 bytes more than its channel and payload.
         node_pending_bytes: like `connection_pending_bytes`, for all connections together.
         node_output_bytes: like `connection_output_bytes`, for all connections together.
         node_incomplete_bytes: size of the partly received requests on all connections. At the
@@ -96,6 +99,7 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
     connection_output_bytes: int = 1024 * 1024
     connection_push_bytes: int = 32 * 1024 * 1024
     node_push_bytes: int = 128 * 1024 * 1024
+    kept_message_bytes: int = KEPT_MESSAGE_BYTES
     node_pending_bytes: int = 64 * 1024 * 1024
     unchecked_request_bytes: int = 8 * 1024 * 1024
     node_output_bytes: int = 64 * 1024 * 1024

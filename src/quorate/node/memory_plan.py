@@ -145,6 +145,7 @@ class MemoryPlan:
             node_output_bytes=min(limits.node_output_bytes, buffer),
             node_incomplete_bytes=min(limits.node_incomplete_bytes, buffer),
             node_push_bytes=min(limits.node_push_bytes, self._shared // 12),
+            kept_message_bytes=min(limits.kept_message_bytes, buffer),
             tracking_bytes=min(limits.tracking_bytes, self._shared // 16),
         )
         return replace(limits, fitted=fitted)

@@ -31,7 +31,7 @@ from quorate.node.features.logins.commands import LOGIN, USERS
 from quorate.node.features.logins.logins import Logins
 from quorate.node.features.maxmemory import CacheUpkeep, DefaultLimit
 from quorate.node.features.pubsub.broker import Broker
-from quorate.node.features.pubsub.commands import SUBSCRIPTIONS
+from quorate.node.features.pubsub.commands import RESUMING, SUBSCRIPTIONS
 from quorate.node.features.redis_cluster.commands import REDIS_CLUSTER
 from quorate.node.features.redis_cluster.shard import SingleShard
 from quorate.node.features.sentinel.commands import SENTINELS
@@ -74,7 +74,7 @@ PARTS: dict[type[NodePart], list[NodeFamily]] = {
     SettledReplies: [],
     # Clients that wait for what others write. These parts forget a client before `WaitList` does.
     BlockedClients: [BLOCKING],  # after the kills, so that no element goes to a killed client
-    Broker: [SUBSCRIPTIONS],
+    Broker: [SUBSCRIPTIONS, RESUMING],
     MonitorWatch: [MONITORING],
     Trackers: [],
     WaitList: [],

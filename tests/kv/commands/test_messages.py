@@ -43,9 +43,10 @@ def test_subscribers_of_all_nodes_are_counted(server):
     assert server.write("PUBLISH", "news", "hello") == 11
     assert server.write("SPUBLISH", "news", "sharded") == 7
     assert server.write("PUBLISH", "other", "unheard") == 0
-    assert taken(server, Published) == [
-        Published(b"news", b"hello", [b"cnews", b"p*s", b"pn*"]),
-        Published(b"news", b"sharded", [b"snews"]),
+    assert [(each.channel, each.message, each.topics) for each in taken(server, Published)] == [
+        (b"news", b"hello", [b"cnews", b"p*s", b"pn*"]),
+        (b"news", b"sharded", [b"snews"]),
+        (b"other", b"unheard", []),
     ]
     assert server.read("PUBSUB", "NUMSUB", "news", "none") == [b"news", 5, b"none", 0]
     assert server.read("PUBSUB", "SHARDNUMSUB", "news") == [b"news", 7]

@@ -14,6 +14,6 @@ def subscribe(server, classes, *patterns):
 
 
 def take_messages(server):
-    """Returns channel and payload of each message since the last call."""
-    events = server.machine.take_events()
-    return [(each.channel, each.message) for each in events if isinstance(each, Published)]
+    """Returns channel and payload of each message for a subscriber since the last call."""
+    events = [each for each in server.machine.take_events() if isinstance(each, Published)]
+    return [(each.channel, each.message) for each in events if each.topics]

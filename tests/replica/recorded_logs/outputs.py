@@ -17,7 +17,7 @@ def take_outputs(state, entry):
         if isinstance(event, Published)
         else (event.ticket, event.database, event.call, event.was_empty)
         for event in state.machine.take_events()
-        if isinstance(event, Published | Attempted)
+        if isinstance(event, Attempted) or (isinstance(event, Published) and event.topics)
     ]
     hashed = hashlib.sha256(msgspec.msgpack.encode(events)).digest()[:8] if events else b""
     contents = b""

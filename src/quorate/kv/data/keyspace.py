@@ -114,7 +114,7 @@ class Keyspace:
         self._most_bytes = MAX_EXCESS_BYTES
         self._journal = Journal()
         self.events = EventStream(self._journal)
-        self.publisher = Publisher(self.subscribers, self.events)
+        self.publisher = Publisher(self.subscribers, self.events, self.clock)
         self.databases: list[Database] = []
         self.notifier = Notifier(self.publisher, self.events, self.databases)
         self.feeds = FeedStreams(self.databases, self.clock, self.tokens, self.events, self._ledger)

@@ -85,6 +85,7 @@ def max_table_bytes(max_memory: int) -> int:
 def change_subscribers(change: SubscriberChange, keyspace: Keyspace, level: int) -> int:
     """Applies a change, with pause points. Returns the work done, in steps."""
     table, node = keyspace.subscribers, change.node
+    keyspace.publisher.mark()
     if isinstance(change, DropSubscribers):
         dropped = table.drop(node) if table.since(node) == change.since else 0
         if dropped:

@@ -151,6 +151,7 @@ class Notifier:
             if classes & EventClass.KEYEVENT:
                 publisher.publish(b"__keyevent@%d__:%b" % (number, event), key, self._spend)
         except _OverBudgetError:
+            publisher.omit()
             self._events.add_unless_repeated(MessagesDropped())
 
     def _spend(self, steps: int) -> None:

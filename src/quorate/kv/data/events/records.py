@@ -41,17 +41,29 @@ class AllKeysChanged(StateChange, frozen=True):
 
 
 class Published(StateChange, frozen=True):
-    """A message that has a subscriber on some node."""
+    """A message that has a subscriber on some node, or that a resuming subscriber may need."""
 
     channel: bytes
     message: bytes
     topics: list[bytes]
     """The channel and patterns whose subscribers receive the message; see `subscribers`."""
+    kind: bytes = b""
+    """`CHANNEL` or `SHARD_CHANNEL`. Like `position`, it is unset in a node's own announcements."""
+    position: int = 0
+    """The message's place in the log, which is equal on all nodes; see `position_before`."""
 
     @property
     def size(self) -> int:
         """The message's computed memory in bytes. The formula is fixed by level 7."""
         return 200 + len(self.channel) + len(self.message) + sum(map(len, self.topics))
+
+
+class MessagesMarked(Event, frozen=True):
+    """Gives a change of the subscriber table its place among the messages."""
+
+    position: int
+    last_omitted: int
+    """The position of the last message that had no `Published` event; 0 if there was none."""
 
 
 class MessagesDropped(Event, frozen=True):

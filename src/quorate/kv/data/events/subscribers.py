@@ -13,7 +13,8 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from quorate.kv.data.events.records import Published
+from quorate.kv.data.deadlines import Clock
+from quorate.kv.data.events.records import MessagesMarked, Published
 from quorate.kv.data.events.stream import EventStream
 from quorate.kv.data.packing import Ledger
 from quorate.kv.glob import glob_matches, steps_to_match
@@ -22,6 +23,9 @@ from quorate.slices import PART_ITEMS, pause_point
 CHANNEL: Final = b"c"
 PATTERN: Final = b"p"
 SHARD_CHANNEL: Final = b"s"
+
+KEPT_MESSAGE_BYTES: Final = 32 * 1024 * 1024
+"""The most that a node keeps of the latest messages, for subscribers that resume."""
 
 _ROW_BYTES: Final = 400
 _PATTERN_ROW_BYTES: Final = 800
@@ -44,6 +48,11 @@ def row_bytes(topic: bytes, count: int) -> int:
         return 0
     fixed = _PATTERN_ROW_BYTES if topic.startswith(PATTERN) else _ROW_BYTES
     return fixed + 2 * len(topic) + _SUBSCRIPTION_BYTES * count
+
+
+def position_before(index: int) -> int:
+    """Returns the position at the start of an entry. Each message in the entry adds 1 to it."""
+    return index << 32
 
 
 def _literal_prefix(pattern: bytes) -> bytes:
@@ -119,12 +128,39 @@ class SubscriberCounts:
                 pause_point()
         return dropped
 
-    @property
-    def prefix_lengths(self) -> int:
-        """How many look-ups `candidates` makes."""
-        return len(self._patterns)
+    def topics_of(self, kind: bytes, channel: bytes, spend: Callable[[int], None]) -> list[bytes]:
+        """Returns the topics whose subscribers receive a message on a channel. It may pause."""
+        topics = [kind + channel] if kind + channel in self.totals else []
+        if kind == CHANNEL and self._patterns:
+            topics += self._matching_patterns(channel, spend)
+        return topics
 
-    def candidates(self, channel: bytes) -> list[tuple[int, set[bytes]]]:
+    def _matching_patterns(self, channel: bytes, spend: Callable[[int], None]) -> list[bytes]:
+        """Returns the topics of the matching patterns, in the same order on all nodes.
+
+        The order of the candidates differs between nodes, so each cost is charged for all
+        candidates at once.
+        """
+        spend(_PREFIX_STEPS * len(self._patterns))
+        candidates = self._candidates(channel)
+        spend(_PATTERN_STEPS * sum([len(patterns) for _, patterns in candidates]))
+        steps = 0
+        for length, patterns in candidates:
+            for pattern in patterns:
+                steps += steps_to_match(pattern[length:], 1, len(channel) - length)
+                pause_point(may_vary=True)
+        spend(steps)
+        topics: list[bytes] = []
+        for length, patterns in candidates:
+            rest = channel[length:]
+            for pattern in patterns:
+                # In Redis not even a star matches the empty name.
+                if glob_matches(pattern[length:], rest) and (channel or not pattern):
+                    topics.append(PATTERN + pattern)
+                pause_point(may_vary=True)
+        return sorted(topics)
+
+    def _candidates(self, channel: bytes) -> list[tuple[int, set[bytes]]]:
         """Returns the patterns whose literal prefix matches a channel, by prefix length."""
         found: list[tuple[int, set[bytes]]] = []
         for length, by_prefix in self._patterns.items():
@@ -163,11 +199,37 @@ class SubscriberCounts:
 
 
 class Publisher:
-    """Publishes messages from commands, and keyspace events."""
+    """Publishes messages from commands, and keyspace events.
 
-    def __init__(self, subscribers: SubscriberCounts, events: EventStream) -> None:
+    A subscriber that moves between nodes may be missing from the table for a while. So messages
+    without subscribers become events too, for the node's history. Once the table is empty, that
+    continues only until they have displaced every position that a subscriber could resume from.
+    """
+
+    def __init__(self, subscribers: SubscriberCounts, events: EventStream, clock: Clock) -> None:
         self._subscribers = subscribers
         self._events = events
+        self._clock = clock
+        self._position = 0
+        self._last_omitted = 0
+        self._bytes_to_keep = 0  # while the table is empty
+        self._unheard_bytes = 0  # of this entry's messages without subscribers
+
+    def mark(self) -> None:
+        """Reports the current position. Call it before each change of the table."""
+        self._bytes_to_keep = KEPT_MESSAGE_BYTES
+        self._events.add(MessagesMarked(self._next_position(), self._last_omitted))
+
+    def omit(self) -> None:
+        """Notes a message that gets no event, so that no subscriber resumes across it."""
+        self._last_omitted = self._next_position()
+
+    def _next_position(self) -> int:
+        start = position_before(self._clock.index)
+        if self._position < start:
+            self._position, self._unheard_bytes = start, 0
+        self._position += 1
+        return self._position
 
     def publish(
         self, channel: bytes, message: bytes, spend: Callable[[int], None], kind: bytes = CHANNEL
@@ -181,37 +243,20 @@ class Publisher:
             kind: `CHANNEL`, or `SHARD_CHANNEL`, which no pattern matches.
         """
         totals = self._subscribers.totals
-        if not totals:
+        if totals:
+            spend(_MESSAGE_STEPS)
+        elif self._bytes_to_keep <= 0:
+            self.omit()
             return 0
-        spend(_MESSAGE_STEPS)
-        topics = [kind + channel] if kind + channel in totals else []
-        if kind == CHANNEL and self._subscribers.prefix_lengths:
-            topics += self._matching_patterns(channel, spend)
+        topics = self._subscribers.topics_of(kind, channel, spend)
+        event = Published(channel, message, topics, kind, self._next_position())
         if topics:
-            self._events.add_message(Published(channel, message, topics))
+            self._events.add_message(event)
+        elif self._unheard_bytes < KEPT_MESSAGE_BYTES:  # no replicated limit may count these
+            self._unheard_bytes += event.size
+            self._events.add(event)
+        else:
+            self._last_omitted = self._position
+        if not totals:
+            self._bytes_to_keep -= event.size
         return sum([totals[topic] for topic in topics])
-
-    def _matching_patterns(self, channel: bytes, spend: Callable[[int], None]) -> list[bytes]:
-        """Returns the topics of the matching patterns, in the same order on all nodes.
-
-        The order of the candidates differs between nodes, so each cost is charged for all
-        candidates at once.
-        """
-        spend(_PREFIX_STEPS * self._subscribers.prefix_lengths)
-        candidates = self._subscribers.candidates(channel)
-        spend(_PATTERN_STEPS * sum([len(patterns) for _, patterns in candidates]))
-        steps = 0
-        for length, patterns in candidates:
-            for pattern in patterns:
-                steps += steps_to_match(pattern[length:], 1, len(channel) - length)
-                pause_point(may_vary=True)
-        spend(steps)
-        topics: list[bytes] = []
-        for length, patterns in candidates:
-            rest = channel[length:]
-            for pattern in patterns:
-                # In Redis not even a star matches the empty name.
-                if glob_matches(pattern[length:], rest) and (channel or not pattern):
-                    topics.append(PATTERN + pattern)
-                pause_point(may_vary=True)
-        return sorted(topics)

@@ -2,7 +2,8 @@
 
 The broker gives one guarantee: from its confirmation until it ends, a subscription receives every
 message, in log order. Whenever the node cannot guarantee this, it closes the connection, so the
-client resubscribes and knows that it may have missed messages.
+client resubscribes and knows that it may have missed messages. A client that follows its position
+can instead resume from there, on any node whose `History` reaches back far enough.
 
 What clients publish on Sentinel's event channels is not delivered. A Sentinel client trusts those
 channels, and would take its password to whichever server the message names.
@@ -12,7 +13,14 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from quorate.kv.data.events.records import Event, MessagesDropped, Published, SubscribersCounted
+from quorate.kv.data.events.records import (
+    Event,
+    MessagesDropped,
+    MessagesMarked,
+    Published,
+    SubscribersCounted,
+)
+from quorate.kv.errors import RefusedError
 from quorate.node.admission.condition import Condition
 from quorate.node.calls.replies import READ_UNAVAILABLE
 from quorate.node.connection_table import ConnectionTable, WaitList
@@ -26,6 +34,8 @@ from quorate.node.features.pubsub.delivery import (
     final_changes,
     requested_changes,
 )
+from quorate.node.features.pubsub.history import History
+from quorate.node.features.pubsub.replay import Replayer
 from quorate.node.features.pubsub.subscriber_counts import AbsentNodes, CountWriter
 from quorate.node.features.sentinel.master import SentinelMaster
 from quorate.node.in_flight.in_flight import InFlight
@@ -36,7 +46,7 @@ from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since
 from quorate.protocol.sentinel import EVENT_CHANNELS
 from quorate.raft.configuration import NodeId
-from quorate.wire.resp_reply import encode_error
+from quorate.wire.resp_reply import encode_error, encode_push
 
 MAX_UNCONFIRMED: Final = 1_000
 """With this many changes under way, the next subscription command of a connection waits."""
@@ -51,7 +61,10 @@ TABLE_FULL: Final = encode_error(
     "ERR",
     "subscriptions of the cluster exceed maximum allowed memory: end some, or raise maxmemory",
 )
+GAP: Final = encode_error("GAP", "this node does not have all messages since that position")
 
+_REPLAY_FRACTION: Final = 16
+"""A replay fills only this fraction of a subscriber's buffer."""
 _LEADER_CHECK_PERIOD_US: Final = 100_000
 
 
@@ -74,7 +87,10 @@ class Broker(NodePart):
         self._waits = parts.get(WaitList)
         self._pushes = parts.get(ConnectionTable).memory.pushes
         self._subscribers: dict[int, Subscriber] = {}  # by the id of the connection
-        self._delivery = MessageDelivery(self._meter.subscriptions)
+        self._history = History(self._limits.kept_message_bytes)
+        self._delivery = MessageDelivery(self._meter.subscriptions, self._history)
+        buffer_bytes = self._limits.connection_push_bytes // _REPLAY_FRACTION
+        self._replayer = Replayer(self._history, buffer_bytes, self._queue_position)
         election_timeout_us = parts.settings.raft.election_timeout_us
         self._absent = AbsentNodes(raft, self._in_flight.node_writes, election_timeout_us)
         self._counts = CountWriter(
@@ -88,7 +104,7 @@ class Broker(NodePart):
         self._evicted: Subscriber | None = None  # the largest whose rows may await removal
         self._cannot_serve = False
         self._progress_at = -self._limits.command_timeout_us
-        parts.listen(self, Published, SubscribersCounted, MessagesDropped)
+        parts.listen(self, Published, MessagesMarked, SubscribersCounted, MessagesDropped)
         self.sleep()
 
     # ------------------------------------------------------------------ commands
@@ -97,10 +113,7 @@ class Broker(NodePart):
         self, connection: Connection, kind: bytes, names: Sequence[bytes], now: int, *, joins: bool
     ) -> None:
         """Queues a subscription command and suspends its connection. Empty `names` means all."""
-        subscriber = self._subscribers.get(connection.id)
-        if subscriber is None:
-            subscriber = self._subscribers[connection.id] = Subscriber(connection)
-        self.wake()
+        subscriber = self._subscriber_of(connection)
         confirmed: Sequence[bytes | None] = names or subscriber.names(kind) or [None]
         subscriber.unconfirmed += len(confirmed)
         self._counts.add(requested_changes(subscriber, kind, confirmed, joins=joins))
@@ -108,6 +121,13 @@ class Broker(NodePart):
             self._close(subscriber, now, NOT_CONFIRMED)
         else:
             self._begin_wait(subscriber, NOT_CONFIRMED, now)
+
+    def _subscriber_of(self, connection: Connection) -> Subscriber:
+        subscriber = self._subscribers.get(connection.id)
+        if subscriber is None:
+            subscriber = self._subscribers[connection.id] = Subscriber(connection)
+        self.wake()
+        return subscriber
 
     def interrupt_wait(self, connection: Connection, now: int) -> bool:
         """Lets a further subscription command follow unconfirmed ones, unless there are many."""
@@ -129,6 +149,51 @@ class Broker(NodePart):
         """Handles a `PING`'s read index. The events of all earlier entries have arrived."""
         self._delivery.add_action(partial(self._pong, subscriber, reply))
 
+    def follow(self, connection: Connection, start: tuple[bytes, int, int] | None) -> None:
+        """Turns on positions. `start` has the identity, position and count to resume from."""
+        if connection.id in self._subscribers:
+            raise RefusedError("QUORATE.FOLLOW must come before all subscription commands")
+        subscriber = self._subscriber_of(connection)
+        subscriber.is_following = True
+        if start is not None:
+            identity, position, subscriber.to_skip = start
+            subscriber.is_resuming = True
+            subscriber.position = position if identity == self._identity else -1
+
+    def request_position(self, connection: Connection, now: int) -> None:
+        """Reports a position after all earlier messages, including those that were missed."""
+        subscriber = self._subscriber_of(connection)
+        subscriber.unconfirmed += 1
+        self._in_flight.reads.request_index(partial(self._caught_up, subscriber))
+        self._begin_wait(subscriber, READ_UNAVAILABLE, now)
+
+    def _caught_up(self, subscriber: Subscriber, _ticket: int) -> None:
+        if not self._replica.tasks.awaits_snapshot:  # otherwise events are being discarded
+            self._history.pass_entry(self._replica.state.last_applied)
+        if subscriber.is_resuming:
+            self._replayer.waiting[subscriber] = None
+        else:
+            self._queue_position(subscriber, True)
+
+    def _queue_position(self, subscriber: Subscriber, is_complete: bool) -> None:  # noqa: FBT001
+        self._delivery.add_action(partial(self._report_position, subscriber, is_complete))
+
+    def _report_position(self, subscriber: Subscriber, is_complete: bool, now: int) -> int:  # noqa: FBT001
+        if not (is_complete or subscriber.has_ended):
+            self._close(subscriber, now, GAP)
+        subscriber.is_resuming = False
+        reply = encode_push([b"position", self._position], subscriber.connection.state.protocol)
+        return self._pong(subscriber, reply, now)
+
+    @property
+    def _identity(self) -> bytes:
+        return self._overview.read_origin().identity.encode()
+
+    @property
+    def _position(self) -> bytes:
+        """The running action's position. It names the cluster, as a restore repeats indexes."""
+        return b"%b:%d" % (self._identity, self._delivery.position)
+
     def forget(self, connection: Connection, _now: int) -> None:
         """Ends a connection's subscriptions now. The replicated counts are updated later."""
         subscriber = self._subscribers.pop(connection.id, None)
@@ -147,7 +212,8 @@ class Broker(NodePart):
         if subscriber.has_ended or not subscriber.unconfirmed:
             return
         has_progress = now < self._progress_at + self._limits.command_timeout_us
-        if has_progress or self._delivery.has_actions or self._replica.is_working(now):
+        is_served = self._delivery.has_actions or subscriber in self._replayer.waiting
+        if has_progress or is_served or self._replica.is_working(now):
             self._begin_wait(subscriber, error, now)
         else:
             self._close(subscriber, now, error)
@@ -161,7 +227,7 @@ class Broker(NodePart):
         elif change.joins and not subscriber.may_join(change.topic, self._users.users):
             self._close(subscriber, now)
         else:
-            subscriber.confirm(change)
+            subscriber.confirm(change, self._position if subscriber.is_following else b"")
             self._count_answer(subscriber, now)
 
     def _close_for_room(self, subscriber: Subscriber, now: int) -> None:
@@ -212,7 +278,11 @@ class Broker(NodePart):
     def take_event(self, event: Event, now: int) -> None:
         if isinstance(event, Published):
             if event.channel not in EVENT_CHANNELS:
-                self._delivery.add_message(event)
+                self._history.add(event)
+                if event.topics:
+                    self._delivery.add_message(event)
+        elif isinstance(event, MessagesMarked):
+            self._history.mark(event)
         elif isinstance(event, SubscribersCounted):
             self._counted(event, now)
         else:
@@ -235,6 +305,7 @@ class Broker(NodePart):
         self._close_all("this node has skipped log entries by catching up with a snapshot", now)
         self._counts.are_stale = False
         self._absent.clear()
+        self._history.skip_entries(self._replica.state.last_applied)
 
     def _close_all(self, reason: str, now: int) -> None:
         """Closes every connection that has a subscription, because it may miss messages."""
@@ -254,7 +325,9 @@ class Broker(NodePart):
     # ------------------------------------------------------------------ the node's turn
 
     def deadline(self, now: int) -> int | None:
-        return now if self._delivery.has_work or self._counts.has_work else None
+        if self._delivery.has_work or self._counts.has_work:
+            return now
+        return self._replayer.due_at if self._replayer.waiting else None
 
     def has_work(self, _turn: Turn) -> bool:
         return self._counts.has_changes
@@ -278,6 +351,8 @@ class Broker(NodePart):
                 self._delivery.add_message(message)
         if self._users.users is not self._reviewed_users:
             self._review_permissions(now)
+        if self._replayer.waiting and not self._pushes.has_overflowed:
+            self._replayer.advance(now)
         if self._delivery.has_work and not self._pushes.has_overflowed:
             self._delivery.advance(now)
         if self._delivery.waiting_bytes > self._limits.node_push_bytes:

@@ -19,12 +19,12 @@ from quorate.node.connections.connection import Connection
 from quorate.node.connections.input import Wait, WaitReason
 from quorate.node.connections.state import ConnectionState
 from quorate.node.definitions.node_command import CommandResult, NodeContext, NodeFamily
-from quorate.node.definitions.parser import Arguments
+from quorate.node.definitions.parser import Arguments, parse_number
 from quorate.node.features.logins.authorizer import Authorizer
 from quorate.node.features.pubsub.broker import Broker
 from quorate.node.turn import NodeParts
 from quorate.protocol.levels import Since
-from quorate.protocol.replies import Reply
+from quorate.protocol.replies import OK, Reply
 
 SUBSCRIPTIONS = NodeFamily(
     "pubsub",
@@ -32,6 +32,8 @@ SUBSCRIPTIONS = NodeFamily(
     Trait.NOT_IN_TRANSACTION,
     Trait.SHOWN_IF_VALID,
 )
+
+RESUMING = NodeFamily("quorate", Trait.NO_RULE, Trait.NOT_IN_TRANSACTION)
 
 _NO_REPLY: Final = Immediate(b"")
 
@@ -87,6 +89,39 @@ def _change(context: NodeContext, kind: bytes, *, joins: bool) -> CommandResult:
     if connection.has_unanswered:
         return Wait(WaitReason.EARLIER_REPLIES)
     broker.request(connection, kind, names, context.now, joins=joins)
+    return _NO_REPLY
+
+
+@RESUMING.command(
+    "QUORATE.FOLLOW [position count]",
+    "noscript loading stale",
+    "Adds positions to a subscriber's confirmations, and may resume from a position.",
+    level=Since.MESSAGES,
+    is_raw=True,
+)
+def follow(context: NodeContext) -> Reply:
+    arguments, start = context.arguments[1:], None
+    if len(arguments) == 2:
+        identity, _, number = arguments[0].rpartition(b":")
+        at = parse_number(number, "the position", least=0)
+        start = identity, at, parse_number(arguments[1], "the count", least=0)
+    elif arguments:
+        raise RefusedError("wrong number of arguments for 'quorate.follow' command")
+    context.part(Broker).follow(context.connection, start)
+    return OK
+
+
+@RESUMING.command(
+    "QUORATE.POSITION",
+    "noscript loading stale",
+    "Returns a subscriber's position, after all earlier messages.",
+    Trait.WHILE_SUBSCRIBED,
+    level=Since.MESSAGES,
+)
+def position(context: NodeContext) -> CommandResult:
+    if context.connection.has_unanswered:
+        return Wait(WaitReason.EARLIER_REPLIES)
+    context.part(Broker).request_position(context.connection, context.now)
     return _NO_REPLY
 
 

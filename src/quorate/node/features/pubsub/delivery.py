@@ -14,7 +14,9 @@ from quorate.kv.acl.users import ANONYMOUS, User, Users
 from quorate.kv.data.events.records import Published
 from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL, row_bytes
 from quorate.node.connections.connection import Connection
+from quorate.node.features.pubsub.history import History
 from quorate.node.monitoring.meter import SubscriptionFigures
+from quorate.protocol.replies import Reply
 from quorate.wire.resp_reply import RespVersion, encode_push
 
 PREFIXES: Final = {CHANNEL: b"", PATTERN: b"p", SHARD_CHANNEL: b"s"}
@@ -23,7 +25,7 @@ PREFIXES: Final = {CHANNEL: b"", PATTERN: b"p", SHARD_CHANNEL: b"s"}
 PUSHES_AT_A_TIME: Final = 2_500
 """The work budget of one `advance`. Other work counts as an equivalent number of pushes."""
 _MESSAGE_COST: Final = 4
-_ENCODED_BYTES_PER_PUSH: Final = 2_048
+ENCODED_BYTES_PER_PUSH: Final = 2_048
 _JOINED_BYTES: Final = 16 * 1024
 """Consecutive messages of one topic become one push up to this size."""
 Action = Callable[[int], int]
@@ -43,6 +45,13 @@ class Subscriber:
         """How many confirmations, and answers to `PING`, its connection waits for."""
         self.has_ended = False
         """Whether delivery has stopped. `topics` remains until the new counts are replicated."""
+        self.is_following = False
+        """Whether its confirmations carry positions."""
+        self.is_resuming = False
+        """Whether it gets messages only from the `Replayer`, which uses the next two attributes."""
+        self.position = 0
+        self.to_skip = 0
+        """How many messages after `position` the client has received on an earlier connection."""
         self._state = connection.state  # `RESET` gives the connection another one
         self._counts = self._state.subscriptions = dict.fromkeys(PREFIXES, 0)
         self._checked_user: User | None = None
@@ -63,12 +72,15 @@ class Subscriber:
         """Returns the names of its topics of one kind."""
         return [topic[1:] for topic in self.topics if topic.startswith(kind)]
 
-    def confirm(self, change: "SubscriptionChange") -> None:
+    def confirm(self, change: "SubscriptionChange", position: bytes) -> None:
         """Pushes the confirmation of a change. As in Redis, shard channels are counted apart."""
         kind, counts = change.kind, self._counts
         count = counts[kind] if kind == SHARD_CHANNEL else counts[CHANNEL] + counts[PATTERN]
         word = PREFIXES[kind] + (b"subscribe" if change.joins else b"unsubscribe")
-        self.connection.push(encode_push([word, change.name, count], self._state.protocol))
+        items: list[Reply] = [word, change.name, count]
+        if self.is_following and not self.is_resuming:
+            items.append(position)
+        self.connection.push(encode_push(items, self._state.protocol))
 
     def may_join(self, topic: bytes, users: Users) -> bool:
         """Whether its user has the permission for a channel or pattern."""
@@ -144,17 +156,20 @@ _NO_SUBSCRIBERS: Final[dict[Subscriber, None]] = {}
 class MessageDelivery:
     """The subscribers of one node by topic, and the messages that are on their way to them."""
 
-    def __init__(self, figures: SubscriptionFigures) -> None:
+    def __init__(self, figures: SubscriptionFigures, history: History) -> None:
         self.subscribers: dict[bytes, dict[Subscriber, None]] = {}
         """The subscribers by topic. Only an `Action` may change this, via `join` and `leave`."""
         self.waiting_bytes = 0
         """The memory of the messages in the queue; read-only."""
+        self.position = 0
+        """The position among the messages of the action that is running; read-only."""
         self._figures = figures
+        self._history = history
         # The live subscribers of topics that still list ended ones. An ended subscriber is removed
         # only after the messages that are already queued.
         self._remaining: dict[bytes, dict[Subscriber, None]] = {}
         self._queue: deque[Published | Action] = deque()
-        self._actions = 0
+        self._action_positions: deque[int] = deque()
         self._distribution: Iterator[int] | None = None
 
     @property
@@ -163,7 +178,7 @@ class MessageDelivery:
 
     @property
     def has_actions(self) -> bool:
-        return self._actions > 0
+        return bool(self._action_positions)
 
     def join(self, subscriber: Subscriber, topic: bytes) -> None:
         if topic in subscriber.topics:
@@ -195,14 +210,14 @@ class MessageDelivery:
 
     def add_message(self, message: Published) -> None:
         """Queues a message, unless no subscriber of this node can get it."""
-        if self._actions or any(topic in self.subscribers for topic in message.topics):
+        if self._action_positions or any(topic in self.subscribers for topic in message.topics):
             self._queue.append(message)
             self.waiting_bytes += message.size
 
     def add_action(self, action: Action) -> None:
         """Queues an action, which runs once all earlier messages are pushed."""
         self._queue.append(action)
-        self._actions += 1
+        self._action_positions.append(self._history.position)
 
     def clear(self) -> None:
         """Forgets all subscribers, messages and actions."""
@@ -210,7 +225,8 @@ class MessageDelivery:
         self._remaining.clear()
         self._figures.clear()
         self._queue.clear()
-        self.waiting_bytes = self._actions = 0
+        self._action_positions.clear()
+        self.waiting_bytes = 0
         self._distribution = None
 
     def advance(self, now: int) -> None:
@@ -229,7 +245,7 @@ class MessageDelivery:
                 if isinstance(item, Published):
                     self._distribution = self._distribute(self._take_run(item))
                 else:
-                    self._actions -= 1
+                    self.position = self._action_positions.popleft()
                     work += _MESSAGE_COST * item(now)
 
     def _take_run(self, first: Published) -> list[Published]:
@@ -257,15 +273,15 @@ class MessageDelivery:
                     yield cost
                     cost = 0
                 cost += 1
-                if subscriber.has_ended:
-                    has_any_ended = True
+                if subscriber.has_ended or subscriber.is_resuming:
+                    has_any_ended |= subscriber.has_ended
                     continue
                 connection = subscriber.connection
                 protocol = connection.state.protocol
                 push = encoded.get(protocol)
                 if push is None:
-                    push = encoded[protocol] = _encode(run, topic, protocol)
-                    cost += len(push) // _ENCODED_BYTES_PER_PUSH
+                    push = encoded[protocol] = encode_messages(run, topic, protocol)
+                    cost += len(push) // ENCODED_BYTES_PER_PUSH
                 connection.push(push)
                 self._figures.messages += len(run)
             if has_any_ended:
@@ -273,7 +289,7 @@ class MessageDelivery:
             yield cost
 
 
-def _encode(run: list[Published], topic: bytes, protocol: RespVersion) -> bytes:
+def encode_messages(run: list[Published], topic: bytes, protocol: RespVersion) -> bytes:
     kind = topic[:1]
     head = [PREFIXES[kind] + b"message"]
     if kind == PATTERN:

@@ -1,0 +1,53 @@
+"""Keeps the latest published messages, so that a subscriber can resume on this node."""
+
+from bisect import bisect_left
+from collections import deque
+from itertools import islice
+from typing import Final
+
+from quorate.kv.data.events.records import MessagesMarked, Published
+from quorate.kv.data.events.subscribers import position_before
+
+_MESSAGE_BYTES: Final = 200
+
+KeptMessage = tuple[int, bytes, bytes, bytes]
+"""A message's position, kind, channel and payload."""
+
+
+class History:
+    """Holds every message after some position, and evicts the oldest to stay within a size."""
+
+    def __init__(self, max_bytes: int) -> None:
+        self.position = 0
+        """The position up to which the node has taken the machine's events; read-only."""
+        self._complete_after = 0
+        self._messages: deque[KeptMessage] = deque()
+        self._room = max_bytes
+
+    def add(self, event: Published) -> None:
+        channel, message, self.position = event.channel, event.message, event.position
+        self._messages.append((self.position, event.kind, channel, message))
+        self._room -= _MESSAGE_BYTES + len(channel) + len(message)
+        while self._room < 0:
+            position, _, channel, message = self._messages.popleft()
+            self._room += _MESSAGE_BYTES + len(channel) + len(message)
+            self._complete_after = max(self._complete_after, position)
+
+    def mark(self, event: MessagesMarked) -> None:
+        self.position = event.position
+        self._complete_after = max(self._complete_after, event.last_omitted)
+
+    def pass_entry(self, index: int) -> None:
+        """Notes that all events up to the end of this entry have been taken."""
+        self.position = max(self.position, position_before(index + 1))
+
+    def skip_entries(self, last_index: int) -> None:
+        """Notes that the messages up to the end of this entry may be missing."""
+        self.position = self._complete_after = position_before(last_index + 1)
+
+    def covers(self, position: int) -> bool:
+        """Whether `after` would return every message since a position."""
+        return self._complete_after <= position <= self.position
+
+    def after(self, position: int) -> list[KeptMessage]:
+        return [*islice(self._messages, bisect_left(self._messages, (position + 1,)), None)]
