@@ -113,7 +113,10 @@ def native_extension() -> Extension:
 def checksums(folder: Path, sources: Iterable[Path]) -> str:
     """Returns the `compiled.json` of a folder, for `quorate.compilation`."""
     return json.dumps(
-        {str(each.relative_to(folder)): zlib.crc32(each.read_bytes()) for each in sources}
+        [
+            (str(each.relative_to(folder)), each.stat().st_mtime_ns, zlib.crc32(each.read_bytes()))
+            for each in sources
+        ]
     )
 
 

@@ -28,8 +28,10 @@ def _is_outdated(directory: Path) -> bool:
         return False
     try:
         return any(
-            zlib.crc32((directory / name).read_bytes()) != checksum
-            for name, checksum in json.loads(record.read_bytes()).items()
+            # Each new process pays for this, so it reads only the files that have been touched.
+            os.stat(f"{directory}/{name}").st_mtime_ns != modified_ns  # noqa: PTH116 - faster
+            and zlib.crc32((directory / name).read_bytes()) != checksum
+            for name, modified_ns, checksum in json.loads(record.read_bytes())
         )
     except (FileNotFoundError, ValueError):  # a source is gone, or the build did not finish
         return True
