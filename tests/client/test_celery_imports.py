@@ -39,6 +39,12 @@ def test_result_backend_loads_no_worker_and_no_clerk():
     assert loaded_by(program, (*OF_WORKERS, *OF_CLERKS, *OF_NODES)) == []
 
 
+def test_redis_client_loads_a_clerk_only_for_its_methods():
+    program = "import quorate; client = quorate.Redis(); quorate.asyncio.Redis()\n"
+    assert loaded_by(program, OF_CLERKS) == []
+    assert loaded_by(program + "assert client.mirror.__name__ == 'mirror'", OF_CLERKS)
+
+
 @pytest.mark.parametrize("order", ["import quorate.celery\n{}", "{}import quorate.celery"])
 def test_worker_gets_its_corrections_whenever_the_package_is_imported(order):
     program = "import celery; app = celery.Celery(broker='memory://')\n" + order.format(WORKER)

@@ -3,24 +3,35 @@
 Each connection pool owns one Clerk, which is created on first use. The Clerk shares the pool's
 login, TLS settings and knowledge of the cluster. It always uses database 0, so a lock excludes
 other clients regardless of their database.
+
+Most programs never call these methods, so a Clerk's modules are also imported on first use.
 """
 
 import functools
 import inspect
 from collections.abc import Callable
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 
-from quorate.client.clerk.asynchronous import AsyncClerk
-from quorate.client.clerk.base import clerk_on
-from quorate.client.clerk.blocking import Clerk
 from quorate.client.redis_py.pools import CLERK_ATTRIBUTE
 from quorate.wire.resp_client import ReplyParser
+
+if TYPE_CHECKING:
+    from quorate.client.clerk.asynchronous import AsyncClerk
+    from quorate.client.clerk.blocking import Clerk
+else:
+
+    class _MethodNames:
+        def __getattr__(self, name: str) -> str:
+            return name
+
+    Clerk = AsyncClerk = _MethodNames()
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 
 
-def _clerk_of(client: Any, *, uses_keys: bool) -> Any:
+def _clerk_of(client: Any, kind: type[Any], *, uses_keys: bool) -> Any:
     pool = client.connection_pool
     if uses_keys and (database := int(pool.connection_kwargs.get("db") or 0)):
         raise ValueError(f"feeds and fenced transactions need database 0, not {database}")
@@ -29,24 +40,44 @@ def _clerk_of(client: Any, *, uses_keys: bool) -> Any:
     connection = pool.connection_class(**pool.connection_kwargs)
     profile = connection.route.profile._replace(database=0, protocol=2)
     route = connection.route._replace(profile=profile)
-    kind = AsyncClerk if isinstance(client, AsyncCoordination) else Clerk
+    clerk_on = import_module("quorate.client.clerk.base").clerk_on
     clerk = clerk_on(kind, route, connection.dialer.with_parser(ReplyParser))
     return vars(pool).setdefault(CLERK_ATTRIBUTE, clerk)
+
+
+class _Offered:
+    """Replaces itself with a wrapper that has the signature and docstring of a Clerk's method."""
+
+    def __init__(self, method_name: str, *, uses_keys: bool) -> None:
+        self._method_name, self._uses_keys = method_name, uses_keys
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._owner, self._name = owner, name
+
+    def __get__(self, client: object, client_class: type | None = None) -> Any:
+        if self._owner is AsyncCoordination:
+            kind = import_module("quorate.client.clerk.asynchronous").AsyncClerk
+        else:
+            kind = import_module("quorate.client.clerk.blocking").Clerk
+        method = getattr(kind, self._method_name)
+
+        def call(client: Any, /, *arguments: Any, **options: Any) -> Any:
+            return method(_clerk_of(client, kind, uses_keys=self._uses_keys), *arguments, **options)
+
+        async def await_call(client: Any, /, *arguments: Any, **options: Any) -> Any:
+            return await call(client, *arguments, **options)
+
+        offered: Any = await_call if inspect.iscoroutinefunction(method) else call
+        setattr(self._owner, self._name, functools.update_wrapper(offered, method))
+        return offered.__get__(client, client_class)
 
 
 def _offer(
     method: Callable[Concatenate[Any, Arguments], Result], *, uses_keys: bool = True
 ) -> Callable[Concatenate[Any, Arguments], Result]:
-    """Wraps a Clerk method as a Redis client method, keeping its signature and docstring."""
-
-    def call(client: Any, /, *arguments: Any, **options: Any) -> Any:
-        return method(_clerk_of(client, uses_keys=uses_keys), *arguments, **options)
-
-    async def await_call(client: Any, /, *arguments: Any, **options: Any) -> Any:
-        return await call(client, *arguments, **options)
-
-    offered: Callable[..., Any] = await_call if inspect.iscoroutinefunction(method) else call
-    return functools.update_wrapper(offered, method)
+    """Gives type checkers the method's signature. At run time, `method` is only its name."""
+    offered = _Offered(cast("str", method), uses_keys=uses_keys)
+    return cast("Callable[Concatenate[Any, Arguments], Result]", offered)
 
 
 class Coordination:
