@@ -1,10 +1,12 @@
 """A started task without `acks_late` never starts again by itself, and never vanishes."""
 
+import json
 import signal
 
 import celery
 import pytest
-from celery.exceptions import ChordError, WorkerLostError
+from celery.exceptions import ChordError, InvalidTaskError, WorkerLostError
+from tests.client.test_celery_large_tasks import MIB, pad_newest
 from tests.client.test_celery_leases import Consumer
 from tests.integration.celery_fleet import Fleet
 from tests.support.eventually import HANG_S, eventually
@@ -81,7 +83,7 @@ def test_task_that_has_stored_its_result_keeps_it(fleet, store):
     fleet.kill(doomed)
     fleet.app.backend.mark_as_done(result.id, "stored")
     fleet.start_worker(**EARLY)
-    lists = ("unacked", "celery\x06\x16lost", "unacked_dead:celery")
+    lists = ("unacked", "celery\x06\x16-lost", "unacked_dead:celery")
     eventually(lambda: not store.exists(*lists), "no task is left")
     assert (result.get(HANG_S), fleet.starts()) == ("stored", {"finished": 1})
 
@@ -97,6 +99,7 @@ def test_task_that_is_cut_short_fails(fleet):
 
     stopped, worker = fleet.app.send_task("block", ["b"]), fleet.start_worker(**EARLY)
     fleet.wait_for("start", "b")
+    assert fleet.app.control.ping(limit=1, timeout=HANG_S)  # now the worker knows of the start
     worker.send_signal(signal.SIGQUIT)
     worker.wait(HANG_S)
     fleet.start_worker(**EARLY)
@@ -117,6 +120,67 @@ def test_task_whose_record_is_gone_does_not_start(node, tmp_path, store, pool):
         fleet.unblock("first")
         fleet.wait_for("end", "last")
         assert fleet.starts() == {"first": 1, "last": 1}
+
+
+# The main process has not yet read that a child has started its task.
+UNREPORTED = "celery.worker.request.Request.on_accepted = lambda *_: None"
+RESTART = """
+import celery.worker.control
+
+@celery.worker.control.control_command()
+def restart(state):
+    state.consumer.hub.call_later(0, lambda: state.consumer.hub.on_tick.add(disconnect))
+
+def disconnect(errors=[ConnectionResetError()]):
+    if errors:
+        raise errors.pop()
+"""
+
+
+def test_restart_does_not_requeue_a_task_whose_start_is_unreported(fleet):
+    result = fleet.app.send_task("block", ["a"])
+    fleet.ready_worker(prelude=UNREPORTED + RESTART, **EARLY)
+    fleet.wait_for("start", "a")
+    fleet.app.control.broadcast("restart")
+    eventually(lambda: result.ready() or fleet.starts()["a"] > 1, "an outcome")
+    assert (type(result.result), fleet.starts()) == (WorkerLostError, {"a": 1})
+
+
+def test_task_that_is_too_large_for_its_mark_cannot_start_twice(fleet, store):
+    fleet.send("block", "large")
+    pad_newest(store, "celery", 11 * MIB)
+    store.config_set("maxmemory", "16mb")
+    fleet.start_worker(prelude=UNREPORTED, **EARLY)
+    fleet.wait_for("start", "large")
+    assert not store.exists("celery", "unacked")
+
+
+def test_task_that_celery_would_drop_in_silence_fails(fleet, store):
+    malformed = fleet.app.send_task("work", ["malformed"])
+    store.lpush("celery", json.dumps(json.loads(store.lpop("celery")) | {"body": "a"}))
+    disallowed = fleet.app.send_task("work", ["disallowed"], serializer="pickle")
+    unhandled = fleet.app.send_task("end", ["lost"])  # its `on_failure` raises an exception
+    fleet.start_worker(worker_lost_wait=0.1, **EARLY)
+    eventually(lambda: store.llen("unacked_dead:celery") == 2, "the dead letters")
+    errors = [
+        type(each.get(HANG_S, propagate=False)) for each in (malformed, disallowed, unhandled)
+    ]
+    assert errors == [InvalidTaskError, InvalidTaskError, WorkerLostError]
+
+
+def test_queue_may_be_called_lost(node):
+    with Consumer(node.servers[0], ["jobs:lost"], sep=":") as reader:
+        reader.send("task", "jobs:lost")
+        assert reader.take().payload == "task"
+
+
+def test_list_of_large_messages_is_limited_by_their_size(node, store):
+    store.config_set("maxmemory", "64mb")
+    with Consumer(node.servers[0]) as reader:
+        for letter in b"abcde":
+            store.lpush("jobs", bytes([letter]) * 6 * MIB)
+            eventually(lambda: reader.poll(0.1) or not store.exists("jobs", "unacked"), "the take")
+    assert [each[:1] for each in store.lrange("unacked_dead:jobs", 0, -1)] == [b"e", b"d", b"c"]
 
 
 def test_full_list_logs_what_it_drops_but_no_content(node, store, caplog):

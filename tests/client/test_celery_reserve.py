@@ -1,14 +1,19 @@
 """In a full cluster, accepted work runs or fails visibly, and new work cannot use the reserve."""
 
+import contextlib
+import itertools
 import subprocess
 import sys
 
 import celery
 import pytest
+import redis
 from celery.exceptions import BackendStoreError, ChordError
 from kombu.exceptions import OperationalError
 from tests.integration.celery_fleet import Fleet
 from tests.support.eventually import eventually
+
+from quorate.celery import reserve
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
@@ -128,3 +133,21 @@ def test_accepted_work_ends_visibly(one_node, tmp_path, pool):
         eventually(lambda: not store.exists("p:celery", "p:unacked"), "no task is left")
         with pytest.raises(OperationalError, match="maxmemory"):
             task("make", 1).apply_async(retry=False)
+
+
+def test_exhausted_share_leaves_room_for_takes_and_locks(one_node, tmp_path):
+    with Fleet(tmp_path, one_node.servers) as fleet, one_node.redis(1) as store:
+        for number in range(20):
+            fleet.send("work", number)
+        store.set("ballast", bytes(2**21))
+        store.config_set("maxmemory", 2**20)
+        backend, keys = fleet.app.backend, map(str, itertools.count())
+        for size in (2**16, 2**12, 2**6):  # ever smaller states, until not even these fit
+            with reserve.allowed(), contextlib.suppress(redis.exceptions.OutOfMemoryError):
+                while True:
+                    backend.set(backend.get_key_for_task(next(keys)), bytes(size))
+        assert store.dbsize() > 50
+        assert store.lock("lock", timeout=60).acquire(blocking=False)
+        fleet.start_worker(task_acks_late=False)
+        fleet.wait_for("end", *range(20))
+        eventually(lambda: not store.exists("celery", "unacked"), "no task is left")

@@ -19,6 +19,7 @@ Celery imports this package for that URL; Quorate itself does not need Celery.
 | `prefork`          | corrects the shutdown of Celery's default pool                 |
 | `events`           | sends a worker's events in batches                             |
 | `backend`          | adapts Celery's result backend for Redis, and stores results   |
+| `reserve`          | lets accepted work finish or fail in a full cluster            |
 | `results`          | waits for results, on the `subscription` that a process shares |
 | `urls`, `options`  | read the settings                                              |
 | `compatibility`    | checks the internals of Celery on which all of these rely      |

@@ -140,6 +140,7 @@ NAMES = (
     Name("_already_cancelled", _REQUEST, used_by=_REQUESTS),
     Name("_context", _REQUEST, used_by=_REQUESTS),
     Name("task_received", "celery.signals", used_by="celery.worker.strategy"),
+    Name("task_rejected", "celery.signals", used_by="celery.worker.consumer.consumer"),
     Name("active_requests", _STATE),
     Name("reserved_requests", _STATE),
     Name("revoked", _STATE),

@@ -10,6 +10,7 @@ requeue the copy that another consumer is working on.
 
 import time
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
 from functools import cached_property, partial
@@ -25,9 +26,10 @@ from kombu.utils.compat import detect_environment
 from quorate.celery.acknowledgements import LateAcknowledgements
 from quorate.celery.batches import Batches, BatchSize
 from quorate.celery.leases import LeaseKeeper
+from quorate.celery.lost import report_invalid
 from quorate.celery.options import this_process
 from quorate.celery.prefork import wait_for_acknowledgements
-from quorate.celery.records import MalformedError, decode_for_delivery
+from quorate.celery.records import MalformedError, decode_for_delivery, read_task_id
 from quorate.celery.unacked import Take, UnackedMessages, compact_json, log
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S
 
@@ -53,11 +55,11 @@ class Deliveries(kombu_redis.QoS):
         self._popped_tags: set[str] = set()  # their records have routes, and cannot be rerouted
         self.lost_tags: set[str] = set()
         """The messages from lost queues. Settling one moves it to its dead-letter list."""
-        self._starting: dict[str, Any] = {}  # the marked requests, until Celery acknowledges them
+        self._starting: dict[str, tuple[Any, Callable[[], bool]]] = {}  # from `start` until `ack`
         self._running: set[str] = set()  # the tags that end with `_STARTED`
         self._is_closed = False
         self._late: LateAcknowledgements | None = None
-        self._unrecorded: dict[str, bytes] = {}  # the records that the nodes have rejected, by tag
+        self._unrecorded: dict[str, bytes] = {}  # the records that are not in `unacked`, by tag
         self._keeper: LeaseKeeper | None = None
 
     @cached_property
@@ -159,6 +161,8 @@ class Deliveries(kombu_redis.QoS):
         try:
             message, _, queue = decode_for_delivery(record, self.channel.codecs)
         except MalformedError as error:
+            if self.worker:
+                report_invalid(self.worker.app, read_task_id(record), str(error))
             self.unacked.set_aside(tag, f"a malformed message ({error})", record)
             return None
         message["properties"]["delivery_tag"] = tag
@@ -171,8 +175,7 @@ class Deliveries(kombu_redis.QoS):
         keeper = self.start_keeper()
         if not keeper.is_held(delivery_tag):  # kombu has received it, by broadcast or plain pop
             self._popped_tags.add(delivery_tag)
-            route = message.delivery_info
-            record = compact_json([message._raw, route["exchange"], route["routing_key"]])  # noqa: SLF001
+            record = _record_of(message)
             try:
                 self.unacked.add(delivery_tag, record, due_s=keeper.first_due_s)
             except redis.ResponseError as error:  # this may be the only copy
@@ -183,22 +186,33 @@ class Deliveries(kombu_redis.QoS):
 
     # ------------------------------------------------------------------ running
 
-    def start(self, request: Any) -> bool:
-        """Returns whether a task may start. Without `acks_late`, it then never starts again."""
-        tag, keeper = request.message.delivery_tag, self.start_keeper()
-        if request.task.acks_late or request.acknowledged or tag in self._popped_tags:
-            return not self.is_redelivered(request.message)
-        started_tag, due_s = tag + _STARTED, keeper.first_due_s
-        try:
-            if not self.unacked.mark_started(tag, started_tag, due_s=due_s):
-                return False
-        except redis.ResponseError as error:  # Celery's acknowledgement will delete the record
-            log.warning("a worker crash would lose task %s without a trace: %s", request.id, error)
-            return not self.is_redelivered(request.message)
-        keeper.hold(started_tag, due_s=due_s)
+    def start(self, request: Any, is_unsent: Callable[[], bool]) -> bool:
+        """Returns whether a task may start. Without `acks_late`, it then never starts again.
+
+        Args:
+            is_unsent: whether the task certainly has not started yet, and may return to its queue.
+        """
+        message, keeper = request.message, self.start_keeper()
+        if request.task.acks_late or request.acknowledged:
+            return not self.is_redelivered(message)
+        tag, due_s = message.delivery_tag, keeper.first_due_s
+        is_marked = None
+        if tag not in self._popped_tags:
+            try:
+                is_marked = self.unacked.mark_started(tag, tag + _STARTED, due_s=due_s)
+            except redis.ResponseError as error:
+                log.warning("a worker crash would lose task %s silently: %s", request.id, error)
+        if is_marked:
+            keeper.hold(tag + _STARTED, due_s=due_s)
+            self._running.add(tag + _STARTED)
+        elif is_marked is None and not self.is_redelivered(message):
+            record = _record_of(message)
+            self.unacked.remove([tag])  # Celery's acknowledgement would come after the start
+            self._unrecorded[tag] = record
+        else:
+            return False
         keeper.release(tag)
-        self._starting[tag] = request
-        self._running.add(started_tag)
+        self._starting[tag] = request, is_unsent
         return True
 
     def finish(self, tag: str, *, is_lost: bool, may_wait: bool) -> None:
@@ -262,9 +276,13 @@ class Deliveries(kombu_redis.QoS):
     def _requeue(self, tags: list[str], *, to_back: bool) -> None:
         try:
             for tag in self._starting.keys() & tags:
-                if not self._starting[tag].time_start:  # no child has accepted the task
+                request, is_unsent = self._starting[tag]
+                if is_unsent():
                     due_s = self.start_keeper().first_due_s
                     self.unacked.unmark_started(tag, tag + _STARTED, due_s=due_s)
+                else:
+                    self._unrecorded.pop(tag, None)
+                if not request.time_start:  # the pool abandons the task, so no `finish` follows
                     self._forget(tag + _STARTED)
             for record in filter(None, map(self._unrecorded.get, tags)):
                 self.unacked.requeue_unrecorded(record, to_back=to_back)
@@ -286,6 +304,11 @@ class Deliveries(kombu_redis.QoS):
         self._unrecorded.pop(tag, None)
         if tag in self._delivered:
             virtual.QoS.ack(self, tag)
+
+
+def _record_of(message: Any) -> bytes:
+    route = message.delivery_info
+    return compact_json([message._raw, route["exchange"], route["routing_key"]])  # noqa: SLF001
 
 
 def _eta_s(headers: Any) -> float:

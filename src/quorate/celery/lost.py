@@ -21,7 +21,7 @@ from typing import Any
 from billiard.einfo import ExceptionInfo
 from celery import signals, states
 from celery.backends.base import DisabledBackend
-from celery.exceptions import WorkerLostError
+from celery.exceptions import InvalidTaskError, WorkerLostError
 
 from quorate.celery.unacked import log
 
@@ -35,6 +35,15 @@ def report_lost(request: Any) -> bool:
     except Exception:  # noqa: BLE001 - it runs the result backend and the application's hooks
         log.exception("cannot report the loss of task %s", request.id)
     return True
+
+
+def report_invalid(app: Any, task_id: str | None, reason: str) -> None:
+    """Fails a task whose message no worker can use. Its chain is in the unreadable body."""
+    if task_id:
+        try:
+            app.backend.mark_as_failure(task_id, InvalidTaskError(f"invalid message: {reason}"))
+        except Exception:  # noqa: BLE001 - it runs the result backend
+            log.exception("cannot store the failure of task %s", task_id)
 
 
 def _has_ended(request: Any) -> bool:

@@ -37,7 +37,7 @@ from celery.worker import state as worker_state
 from celery.worker.request import Request
 
 from quorate.celery.deliveries import Deliveries
-from quorate.celery.lost import report_lost
+from quorate.celery.lost import report_invalid, report_lost
 from quorate.celery.unacked import log
 
 RETURN_PAUSE_S = 1.0
@@ -84,23 +84,33 @@ def _finish(request: Any, *, is_cut_short: bool = False, may_wait: bool = True) 
         deliveries.finish(request.message.delivery_tag, is_lost=is_lost, may_wait=may_wait)
 
 
-def _drop_if_redelivered(request: Any, *, starts: bool = False) -> bool:
-    if (deliveries := _deliveries_of(request)) and (
-        not deliveries.start(request) if starts else deliveries.is_redelivered(request.message)
-    ):
-        log.warning("skipping task %s: it was redelivered while its lease was overdue", request.id)
-        worker_state.task_ready(request)
-        request.reject(requeue=False)
-        return True
-    return False
+def _start(request: Any, *, is_unsent: Callable[[], bool]) -> bool:
+    """Returns whether a task may start, and otherwise drops it."""
+    if (deliveries := _deliveries_of(request)) and not deliveries.start(request, is_unsent):
+        _drop(request)
+        return False
+    return True
 
 
-def _call(request: Any, handler: Callable[..., object], *arguments: Any) -> None:
-    """Calls one of Celery's handlers. Some pools would hide its exception, and some would stop."""
+def _is_redelivered(request: Any) -> bool:
+    deliveries = _deliveries_of(request)
+    return deliveries is not None and deliveries.is_redelivered(request.message)
+
+
+def _drop(request: Any) -> None:
+    log.warning("skipping task %s: it was redelivered while its lease was overdue", request.id)
+    worker_state.task_ready(request)
+    request.reject(requeue=False)
+
+
+def _call(request: Any, handler: Callable[..., object], *arguments: Any) -> bool:
+    """Returns whether a handler of Celery's succeeds. A pool would hide its exception, or stop."""
     try:
         handler(*arguments)
     except Exception:  # noqa: BLE001 - it runs the result backend and the application's hooks
         log.exception("Celery has failed to handle task %s", request.id)
+        return False
+    return True
 
 
 # ------------------------------------------------------------------ before the pool
@@ -165,11 +175,12 @@ class _Run:
 
     def on_error(self, error: Any) -> None:
         """The child process was lost or killed, or something has failed outside the task."""
+        is_reported = False
         try:
-            _call(self._request, self._handlers["error_callback"], error)
+            is_reported = _call(self._request, self._handlers["error_callback"], error)
         finally:
             _settle(self._request, has_outcome=False)
-            _finish(self._request)
+            _finish(self._request, is_cut_short=not is_reported)
 
 
 class _LocalRun(_Run):
@@ -190,7 +201,7 @@ class _LocalRun(_Run):
             worker_state.maybe_shutdown()
         except SystemExit:
             return
-        if self._pool.active and not _drop_if_redelivered(self._request, starts=True):
+        if self._pool.active and _start(self._request, is_unsent=lambda: False):
             self._is_running = True
             _call(self._request, self._handlers["accept_callback"], *arguments)
 
@@ -229,10 +240,11 @@ class _LocalRun(_Run):
 def _drop_unsent_jobs(worker: Any) -> None:
     """Runs before each poll of the event loop, after which the pool may send its waiting jobs."""
     unsent = worker.pool._pool.outbound_buffer  # noqa: SLF001
-    while dropped := [
-        job for job in unsent if hasattr(job, "request") and _drop_if_redelivered(job.request)
+    while gone := [
+        job for job in unsent if hasattr(job, "request") and _is_redelivered(job.request)
     ]:
-        for job in dropped:
+        for job in gone:
+            _drop(job.request)
             unsent.remove(job)
             job.discard()
             worker.controller.semaphore.release()  # this may add the next job
@@ -246,7 +258,11 @@ def _correct_pool(worker: Any) -> None:
     def apply(target: Any, *arguments: Any, **options: Any) -> Any:
         if (request := _on_way_to_pool.get()) is None:  # an extension is using the pool
             return celery_apply(target, *arguments, **options)
-        handlers = options.copy()
+        handlers, result = options.copy(), None
+
+        def is_unsent() -> bool:  # a child starts its task before this process learns of that
+            return result is None or (worker.hub is not None and result._write_to is None)  # noqa: SLF001
+
         if is_local:
             _on_way_to_pool.set(None)  # the task may run even if the pool raises an exception
             local = _LocalRun(request, handlers, pool)
@@ -254,7 +270,7 @@ def _correct_pool(worker: Any) -> None:
             options["accept_callback"], options["callback"] = local.on_start, local.on_exit
             options["timeout_callback"] = local.on_timeout
         elif isinstance(pool, prefork.TaskPool):  # it reports a time limit as an error too
-            if _drop_if_redelivered(request, starts=True):  # a child would not wait for the mark
+            if not _start(request, is_unsent=is_unsent):  # a child would not wait for the mark
                 _skip(worker, request)
                 return None
             run = _Run(request, handlers)
@@ -295,5 +311,12 @@ def _watch_request(sender: Any, request: Any, **_: object) -> None:
         request.execute_using_pool = partial(_submit, request, request.execute_using_pool)
 
 
+def _fail_rejected(sender: Any, message: Any, exc: Exception | None, **_: object) -> None:
+    """Celery only logs an invalid task, such as one whose serializer the worker does not accept."""
+    if exc and isinstance(getattr(message.channel, "qos", None), Deliveries):
+        report_invalid(sender.app, message.headers.get("id"), type(exc).__name__)
+
+
 Request.revoked = _revoked
+signals.task_rejected.connect(_fail_rejected)
 signals.task_received.connect(_watch_request)

@@ -70,6 +70,15 @@ def split(record: bytes) -> tuple[bytes, str]:
     return record, ""
 
 
+def read_task_id(record: bytes) -> str | None:
+    """Returns the id of the task in a malformed message, if that is readable."""
+    with suppress(MalformedError):
+        match _parse(record):
+            case [{"headers": {"id": str(task_id)}}, *_]:
+                return task_id
+    return None
+
+
 def _parse(record: bytes, **options: Any) -> Any:
     try:
         return json.loads(record.decode(), **options)

@@ -58,6 +58,8 @@ MAX_LISTED = 10_000
 """The most leases that one read returns."""
 MAX_DEAD_LETTERS = 1000
 """The length of each queue's dead-letter list."""
+MAX_DEAD_LETTER_BYTES = 16 * 1024 * 1024
+"""The total size of the messages in such a list, apart from the newest."""
 NO_TICKET = -1
 """Replaces a node's ticket if the consumer has not waited."""
 ROUNDS_EXPIRY_S = 7 * 24 * 3600
@@ -128,12 +130,17 @@ if type(stored) == 'number' then redis.call('ZREM', KEYS[2], tag) return 1 end
 redis.call('HSET', KEYS[1], tag, record)
 return stored"""
 _SET_ASIDE = """#!lua flags=allow-oom
-local tag, message, most = unpack(ARGV)
+local tag, message, most, room = unpack(ARGV)
 redis.call('ZREM', KEYS[2], tag)
-if redis.call('HDEL', KEYS[1], tag) == 0 and tag ~= '' then return 0 end
-local length = redis.call('LPUSH', KEYS[3], message)
-redis.call('LTRIM', KEYS[3], 0, most - 1)
-return length"""
+if redis.call('HDEL', KEYS[1], tag) == 0 and tag ~= '' then return end
+local length, kept = redis.call('LPUSH', KEYS[3], message), 1
+while kept < math.min(length, most + 0) do
+  local older = redis.pcall('LINDEX', KEYS[3], kept)
+  if type(older) ~= 'string' or #older > room + 0 then break end
+  kept, room = kept + 1, room - #older
+end
+redis.call('LTRIM', KEYS[3], 0, kept - 1)
+return length - kept"""
 _CLAIM = """#!lua flags=allow-oom
 local due_by, new_due, count = unpack(ARGV)
 local tags = redis.call('ZRANGE', KEYS[2], '-inf', due_by, 'BYSCORE', 'LIMIT', 0, count)
@@ -228,7 +235,7 @@ class UnackedMessages:
         self._prefix: str = channel.global_keyprefix or ""
         self._records = self._prefix + channel.unacked_key
         self._index = self._prefix + channel.unacked_index_key
-        self.lost_suffix: str = f"{channel.sep}lost"
+        self.lost_suffix: str = f"{channel.sep}-lost"  # with `:`, "jobs:lost" could be a queue
         """Turns the name of a queue into the name of its lost queue (see `lost`)."""
         self._started_end = json.dumps(self.lost_suffix)[1:] + "]"
         # During an outage, each greenlet of a worker may be waiting to acknowledge its task.
@@ -322,18 +329,17 @@ class UnackedMessages:
         """Moves a message to its dead-letter list. The tag is "" if it was never recorded."""
         message, queue = split(record or self._read([tag])[0] or b"")
         key = f"{self._records}_dead:{queue.removesuffix(self.lost_suffix)}"
+        limits = (MAX_DEAD_LETTERS, MAX_DEAD_LETTER_BYTES)
         try:
-            (length,) = self._send(
-                [self._script(_SET_ASIDE, [key], tag, message, MAX_DEAD_LETTERS)]
-            )
+            (dropped,) = self._send([self._script(_SET_ASIDE, [key], tag, message, *limits)])
         except redis.ResponseError as error:
             log.error("dropping %s, because %r cannot store it: %s", what, key, error)  # noqa: TRY400
             self.remove([tag])
             return
-        if length:
+        if dropped is not None:
             log.error("the list %r now holds %s", key, what)
-        if length > MAX_DEAD_LETTERS:
-            log.error("dropped the oldest message of %r, because that list is full", key)
+        if dropped:
+            log.error("dropped the oldest messages of %r, because it is full: %d", key, dropped)
 
     def renew(self, due_times_s: Iterable[tuple[float, str]]) -> set[str]:
         """Stores when the next renewal of each tag is due. Returns the tags that are gone."""
