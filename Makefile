@@ -199,6 +199,7 @@ bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS) $(POSTGRES)  ## benchmark six
 	$(RUN) benchmarks.speed.jobs --kill-proxies --runs 1 --rounds 10
 	$(RUN) benchmarks.speed.jobs --runs 1 --rounds 10 celery-url celery-url-late
 	$(RUN) benchmarks.speed.worker_faults
+	$(RUN) benchmarks.speed.message_faults
 
 figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS) $(POSTGRES)  ## measure and update the figures in the manual and the README (about two hours)
 	$(RUN) benchmarks.figures

@@ -9,7 +9,8 @@ clock, so each batch has the requests of all 50 connections, and time passes as 
 loads are those of `benchmarks.speed.comparison`, on 1,000 keys that exist. `lone-set` and
 `lone-get` have one connection, so each operation bears the whole cost of an entry or a read, and a
 share of timers. 500 of them take one second, so only multiples of 500 include each periodic check
-equally often. `pipeline` sends ten `SET`s at once on each of the 50 connections.
+equally often. `pipeline` sends ten `SET`s at once on each of the 50 connections. `publish` sends
+messages of 64 bytes to a channel with three subscribers, one on each node or all on the proxy.
 
 The kernel's work is not counted, and no snapshot falls into so few operations. A cycle of Lua's
 collector does or does not, which moves a script's figure by some percent between versions; more
@@ -23,6 +24,7 @@ the user lacks one command, so the nodes check its permissions for every call.
 """
 
 import argparse
+import contextlib
 import subprocess
 import sys
 from collections import Counter
@@ -36,8 +38,8 @@ from benchmarks.harness.counting.counted_cluster import (
     find_valgrind,
 )
 from benchmarks.harness.counting.profiles import Profile, read_profile
-from benchmarks.harness.systems.load import LoadError
-from benchmarks.harness.systems.program_loads import PROGRAM_LOADS
+from benchmarks.harness.systems.load import Load, LoadError
+from benchmarks.harness.systems.program_loads import CONNECTIONS, PROGRAM_LOADS
 from benchmarks.harness.systems.system import NotInstalledError
 from benchmarks.harness.turns import OUTPUT, report
 from benchmarks.harness.versions import program_of
@@ -47,6 +49,8 @@ LOADS = PROGRAM_LOADS | {
     f"lone-{name}": PROGRAM_LOADS[name]._replace(connections=1) for name in ("set", "get")
 }
 LOADS["pipeline"] = PROGRAM_LOADS["set"]._replace(pipeline=10)
+CHANNEL = "news"
+LOADS["publish"] = Load("PUBLISH", CONNECTIONS, arguments=(CHANNEL,))
 RESTRICTION = ("ACL", "SETUSER", "default", "-keys")
 COMPILED_PREFIX = "CPyDef_"
 
@@ -73,7 +77,8 @@ def measure(
             if is_restricted:
                 load = load._replace(setup=(RESTRICTION, *load.setup))
             try:
-                paths = cluster.count(name, load, operations)
+                with cluster.subscribed(CHANNEL) if name == "publish" else contextlib.nullcontext():
+                    paths = cluster.count(name, load, operations)
             except LoadError as error:
                 report(f"{version} cannot run {name}: {error}")
             else:

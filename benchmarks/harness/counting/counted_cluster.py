@@ -72,6 +72,8 @@ class CountedCluster:
         self._directory = nodes.directory
         self._scheduler = scheduler
         self._proxies: list[int] = []
+        self._nodes = nodes.servers
+        self._subscribers: list[socket.socket] = []
         pids = {member.client: nodes.pid(member.id) for member in nodes.members}
         self._pids = list(pids.values())
         for pid in self._pids:
@@ -99,6 +101,19 @@ class CountedCluster:
                 yield
             finally:
                 proxy.kill()
+
+    @contextlib.contextmanager
+    def subscribed(self, channel: str) -> Iterator[None]:
+        """Keeps a subscriber on each node, or as many on the proxy. They discard their messages."""
+        servers = [self._server] * len(self._nodes) if self._proxies else self._nodes
+        with contextlib.ExitStack() as stack:
+            stack.callback(self._subscribers.clear)
+            for server in servers:
+                link = stack.enter_context(socket.create_connection(parse_address(server)))
+                link.sendall(hiredis.pack_command(("SUBSCRIBE", channel)))
+                self._receive(link, hiredis.Reader())
+                self._subscribers.append(link)
+            yield
 
     def count(self, name: str, load: Load, operations: int) -> list[Path]:
         """Applies a load to its own data, and returns the profiles of the `ROLES` and any proxy.
@@ -203,6 +218,9 @@ class CountedCluster:
         for pid in self._proxies + self._pids:
             if not self._scheduler.give_turn(pid):
                 raise RuntimeError(f"a node has ended; its log is in {self._directory}")
+        for link in filter(_is_readable, self._subscribers):
+            if not link.recv(1 << 20):
+                raise LoadError("a subscriber was disconnected")
         self._scheduler.now_ns += duration_ns
 
     def _wait_for_leader(self, servers: Sequence[str]) -> str:

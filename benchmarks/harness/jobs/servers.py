@@ -94,11 +94,22 @@ class Servers(ABC):
     @contextlib.contextmanager
     def killed(self, host: Host) -> Iterator[None]:
         """Kills all processes of a host (SIGKILL), and starts them again afterwards."""
-        for process in self._processes.pop(host):
-            process.kill()
-            process.wait()
+        self._stop(host, signal.SIGKILL)
         yield
         self._restart(host)
+
+    @contextlib.contextmanager
+    def all_killed(self) -> Iterator[None]:
+        with contextlib.ExitStack() as failures:
+            for host in self.hosts:
+                failures.enter_context(self.killed(host))
+            yield
+
+    def restart_as_planned(self, host: Host) -> None:
+        """Restarts a host's processes with SIGTERM, as a step of a rolling restart."""
+        self._stop(host, signal.SIGTERM)
+        self._restart(host)
+        self.wait_until_serving(host.client)
 
     @contextlib.contextmanager
     def frozen(self, host: Host) -> Iterator[None]:
@@ -115,6 +126,11 @@ class Servers(ABC):
         self._network.cut(host, *others)
         yield
         self._network.mend(host, *others)
+
+    def _stop(self, host: Host, stop_signal: signal.Signals) -> None:
+        for process in self._processes.pop(host):
+            process.send_signal(stop_signal)
+            process.wait()
 
     @abstractmethod
     def _restart(self, host: Host) -> None: ...
@@ -180,6 +196,12 @@ class QuorateServers(Servers):
         time.sleep(_SAMPLE_S)
         return max(self.hosts, key=lambda host: self._commands(host) - before[host])
 
+    def restart_as_planned(self, host: Host) -> None:
+        servers = ",".join(each.client for each in self.hosts)
+        check = ("upgrade", "--check", f"--node={host.number}", "--wait=60", f"--servers={servers}")
+        self.application_host.run(*host.node_program, *check).check_returncode()
+        super().restart_as_planned(host)
+
     def _restart(self, host: Host) -> None:
         members = (f"--member={each.number}={each.peer},{each.client}" for each in self.hosts)
         self._processes[host] = [host.serve(*members)]
@@ -244,6 +266,25 @@ class RedisServers(Servers):
             yield
         self._demote(host)
 
+    @contextlib.contextmanager
+    def all_killed(self) -> Iterator[None]:
+        master = self.leader()  # no Sentinel can be asked afterwards
+        for host in self.hosts:
+            self._stop(host, signal.SIGKILL)
+        yield
+        for host in self.hosts:
+            self._processes[host] = [self._start_redis(host, master), self._start_sentinel(host)]
+
+    def restart_as_planned(self, host: Host) -> None:
+        if self.leader() is host:
+            other = next(each for each in self.hosts if each is not host)
+            failover = ("SENTINEL", "FAILOVER", "mymaster")
+            wait_for(lambda: self.ask(other, *failover, port=SENTINEL_PORT) == "OK", "a failover")
+            # A client that asked too early would return to this host, and publish on a replica.
+            wait_for(lambda: not self._is_monitored(host), "the end of the failover")
+        super().restart_as_planned(host)
+        wait_for(lambda: "master_link_status:up" in self.ask(host, "INFO"), "the replica")
+
     def _demote(self, host: Host) -> None:
         master = self.leader()
         if master is not host:  # these are the commands that Sentinel sends
@@ -260,6 +301,11 @@ class RedisServers(Servers):
         named = [self.ask(host, *question, port=SENTINEL_PORT) for host in self.hosts]
         agreed = (host for host in self.hosts if named.count(f"{host.address}\n{CLIENT_PORT}") > 1)
         return next(agreed, None)
+
+    def _is_monitored(self, master: Host) -> bool:
+        """Whether any Sentinel still lists this host as the master."""
+        sections = (self.ask(host, "INFO", port=SENTINEL_PORT) for host in self.hosts)
+        return any(f"address={master.client}" in section for section in sections)
 
     def _knows_all(self, host: Host) -> bool:
         return "slaves=2,sentinels=3" in self.ask(host, "INFO", port=SENTINEL_PORT)
@@ -290,14 +336,6 @@ class SingleRedis(Servers):
 
     def in_use(self) -> Host:
         return self.hosts[0]
-
-    def restart_cleanly(self) -> None:
-        """Stops the server with SIGTERM, waits for its exit, and starts it again."""
-        (host,) = self.hosts
-        (server,) = self._processes[host]
-        server.terminate()
-        server.wait()
-        self._restart(host)
 
     def _restart(self, host: Host) -> None:
         self._processes[host] = [_start_redis_server(host, host.directory / "redis.conf")]

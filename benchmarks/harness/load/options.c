@@ -34,7 +34,7 @@ static Operation parse_operation(const char *name) {
         "FILL", "SET", "GET", "SET EX", "INCR", "MULTI",
         "LPUSH", "HSET", "SADD", "ZADD", "LRANGE", "ZRANGE",
         "update user", "token bucket", "job script", "list queue", "stream queue",
-        "watch", "lock",
+        "watch", "lock", "PUBLISH",
     };
     for (Operation operation = 0; operation < OPERATION_COUNT; operation++)
         if (strcmp(name, names[operation]) == 0)

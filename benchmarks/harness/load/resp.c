@@ -84,6 +84,7 @@ static const Step STEPS[OPERATION_COUNT] = {
                       .worker = &READ_GROUP},
     [WATCH] = {LIST("SET watched:%k %v"), LIST("+OK")},
     [LOCK] = {LIST(LOCK_SCRIPT "acquire %c:1 600000 1"), LIST("*3\r", "$", "%w", STRING, ":")},
+    [PUBLISH] = {LIST("PUBLISH %a %v"), LIST("%+")}, // fails without a subscriber
 };
 
 // The reply shows that the server has accepted the connection, which takes long under load.

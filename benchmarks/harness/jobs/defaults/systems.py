@@ -159,7 +159,7 @@ class Redis(System):
             pass
 
     def restart_proxy(self) -> None:
-        self.servers.restart_cleanly()
+        self.servers.restart_as_planned(self.servers.leader())
 
     def proxy_terminated(self) -> contextlib.AbstractContextManager[dict[str, subprocess.Popen]]:
         return contextlib.nullcontext({})

@@ -1,0 +1,1 @@
+"""The publisher and the subscribers of `benchmarks.speed.message_faults`."""
