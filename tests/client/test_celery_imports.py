@@ -31,6 +31,7 @@ def loaded_by(program, prefixes):
 
 def test_sender_loads_only_the_transport():
     unneeded = (*OF_WORKERS, *OF_CLERKS, *OF_NODES, "quorate.celery.results")
+    unneeded += ("quorate.celery.unacked", "quorate.client.drivers.subscribers")
     assert loaded_by(APP + "app.connection().transport", unneeded) == []
 
 

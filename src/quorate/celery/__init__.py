@@ -21,6 +21,7 @@ Celery imports this package for that URL; Quorate itself does not need Celery.
 | `backend`          | adapts Celery's result backend for Redis, and stores results   |
 | `reserve`          | lets accepted work finish or fail in a full cluster            |
 | `results`          | waits for results, on the `subscription` that a process shares |
+| `shared`           | holds what a sender needs of the modules above                 |
 | `urls`, `options`  | read the settings                                              |
 | `compatibility`    | checks the internals of Celery on which all of these rely      |
 
@@ -30,9 +31,8 @@ tasks. So only the transport is loaded at once. The backend and `pools` follow i
 
 import gc
 import sys
-from functools import cache
+import threading
 from importlib import import_module
-from types import ModuleType
 from typing import TYPE_CHECKING
 
 from celery import signals
@@ -42,40 +42,38 @@ from quorate.celery import compatibility
 
 __all__ = ["Backend", "Transport"]
 
-
-@cache
-def _load(module: str, *, internals: tuple[str, ...] = ("",)) -> ModuleType:
-    """Imports one of our modules, after checking Celery's modules with these prefixes."""
-    was_collecting = gc.isenabled()
-    gc.disable()  # so many new objects may start a full collection, which copies a forked heap
-    try:
-        compatibility.check(internals)
-        return import_module(f"{__name__}.{module}")
-    finally:
-        if was_collecting:
-            gc.enable()
-
-
-def _prepare_worker(**_: object) -> None:
-    try:
-        _load("pools")  # it connects to Celery's signals
-    except ImproperlyConfigured as error:
-        sys.exit(str(error))  # a signal would only log the exception
-
+# So many new objects may start a full collection, which copies a forked heap and doubles the cost.
+# With another thread, the pause could outlast this import: that thread might fork meanwhile.
+_pauses_collector = gc.isenabled() and threading.active_count() == 1
+try:
+    if _pauses_collector:
+        gc.disable()
+    compatibility.check_owners("kombu", "celery.app.utils")
+    from quorate.celery.transport import Transport
+finally:
+    if _pauses_collector:
+        gc.enable()
 
 if TYPE_CHECKING:
     from quorate.celery.backend import Backend
-    from quorate.celery.transport import Transport
 else:
-    Transport = _load("transport", internals=("kombu", "celery.app.utils")).Transport
 
     def __getattr__(name: str) -> object:
         if name != "Backend":
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        internals = ("celery.backends", "celery.app.base", "celery.canvas")
-        return _load("backend", internals=internals).Backend
+        compatibility.check_owners("celery.backends", "celery.app.base", "celery.canvas")
+        return globals().setdefault(name, import_module(f"{__name__}.backend").Backend)
+
+
+def _prepare_worker(**_: object) -> None:
+    try:
+        compatibility.check()
+    except ImproperlyConfigured as error:
+        sys.exit(str(error))  # a signal would only log the exception
+    import_module(f"{__name__}.pools")  # it connects to Celery's signals
 
 
 signals.worker_init.connect(_prepare_worker)
 if sys.modules.keys() & {"celery.apps.worker", "celery.worker.components"}:
-    _load("pools")  # with only a URL, a worker may import this package after the signal
+    compatibility.check()  # with only a URL, a worker may import this package after the signal
+    import_module(f"{__name__}.pools")

@@ -12,8 +12,9 @@ from collections.abc import Callable, Iterable
 import redis
 
 from quorate.celery.leases import LeaseKeeper
+from quorate.celery.shared import log
 from quorate.celery.threads import NativeThread
-from quorate.celery.unacked import UnackedMessages, log
+from quorate.celery.unacked import UnackedMessages
 
 MAX_DELAY_S = 0.05
 """Covers the time between two takes of short tasks, even if they store results."""

@@ -29,7 +29,7 @@ from celery.result import task_join_will_block
 from quorate.celery import reserve
 from quorate.celery.options import outage_options, this_process
 from quorate.celery.results import ResultConsumer, SharedClient
-from quorate.celery.unacked import log
+from quorate.celery.shared import log
 from quorate.celery.urls import (
     check_nothing_is_ignored,
     hide_passwords,

@@ -1,15 +1,15 @@
 """Checks that Celery and kombu still have the internals on which this package relies.
 
 Many changes to those internals would cause no error. If kombu renamed a method that we override,
-it would just stop calling our version, and a worker crash could lose tasks. So each part of
-`quorate.celery` loads only if the `NAMES` that it needs are unchanged. A worker checks them all.
+it would just stop calling our version, and a worker crash could lose tasks. So a worker starts
+only if all `NAMES` are unchanged. A sender checks that those of its own modules exist.
 
 `tests/repository/test_celery_names.py` keeps the list complete.
 """
 
 import importlib.util
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import cache
 from importlib import import_module
@@ -35,10 +35,6 @@ class Name(NamedTuple):
     @property
     def name(self) -> str:
         return self.usage.partition("(")[0]
-
-    @property
-    def modules(self) -> list[str]:
-        return [each.partition(":")[0] for each in (self.owner, self.used_by) if each]
 
 
 _REDIS = "kombu.transport.redis"
@@ -171,10 +167,15 @@ NAMES = (
 )
 
 
-def check(within: tuple[str, ...] = ("",)) -> None:
-    """Raises `ImproperlyConfigured` if a name differs in the modules with these prefixes."""
+def check_owners(*prefixes: str) -> None:
+    """Checks only that these modules define their names. A full check would slow a sender down."""
+    owned = [each for each in NAMES if each.owner.startswith(prefixes)]
+    check(Name(each.name, each.owner, since=each.since) for each in owned)
+
+
+def check(names: Iterable[Name] = NAMES) -> None:
+    """Raises `ImproperlyConfigured` if any of the names differs."""
     names_used_by = cache(_names_used_by)
-    names = [each for each in NAMES if all(module.startswith(within) for module in each.modules)]
     problems = [problem for each in names if (problem := _find_problem(each, names_used_by))]
     if problems:
         celery, kombu = (import_module(each).__version__ for each in ("celery", "kombu"))
@@ -188,7 +189,7 @@ def check(within: tuple[str, ...] = ("",)) -> None:
 
 
 def _find_problem(entry: Name, names_used_by: Callable[[str], set[object] | None]) -> str | None:
-    library = import_module(entry.modules[0].partition(".")[0])
+    library = import_module((entry.owner or entry.used_by).partition(".")[0])
     if library.VERSION[:3] < entry.since:
         return None
     if entry.owner:

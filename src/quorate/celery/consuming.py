@@ -21,7 +21,7 @@ from typing import Any
 import redis
 from kombu.transport import redis as kombu_redis
 
-from quorate.celery.unacked import NO_TICKET, exceeds_size_limit, log
+from quorate.celery.shared import NO_TICKET, exceeds_size_limit, log
 
 NO_ROOM_PAUSE_S = 1.0
 """How long a consumer takes nothing after a full cluster had no room to record a message."""

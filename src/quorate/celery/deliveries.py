@@ -30,7 +30,8 @@ from quorate.celery.lost import report_invalid
 from quorate.celery.options import this_process
 from quorate.celery.prefork import wait_for_acknowledgements
 from quorate.celery.records import MalformedError, decode_for_delivery, read_task_id
-from quorate.celery.unacked import Take, UnackedMessages, compact_json, log
+from quorate.celery.shared import log
+from quorate.celery.unacked import Take, UnackedMessages, compact_json
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S
 
 _TAKES_TURNS = {

@@ -19,8 +19,8 @@ from celery import signals
 from kombu.transport import redis as kombu_redis
 from kombu.utils.json import dumps
 
+from quorate.celery.shared import log
 from quorate.celery.threads import NativeThread
-from quorate.celery.unacked import log
 
 PAUSE_S = 0.05
 """The time between two batches. An event after a longer silence is sent at once."""

@@ -31,8 +31,9 @@ from dataclasses import dataclass
 
 import redis
 
+from quorate.celery.shared import log
 from quorate.celery.threads import NativeThread
-from quorate.celery.unacked import UnackedMessages, log
+from quorate.celery.unacked import UnackedMessages
 from quorate.runtime.clock import wall_clock_ms
 
 SHORT_TIMEOUT_S = 30.0

@@ -23,7 +23,7 @@ from celery import signals, states
 from celery.backends.base import DisabledBackend
 from celery.exceptions import InvalidTaskError, WorkerLostError
 
-from quorate.celery.unacked import log
+from quorate.celery.shared import log
 
 
 def report_lost(request: Any) -> bool:

@@ -38,7 +38,7 @@ from celery.worker.request import Request
 
 from quorate.celery.deliveries import Deliveries
 from quorate.celery.lost import report_invalid, report_lost
-from quorate.celery.unacked import log
+from quorate.celery.shared import log
 
 RETURN_PAUSE_S = 1.0
 """Keeps a task that is always cut short from running in a tight loop."""

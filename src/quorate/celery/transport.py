@@ -31,7 +31,7 @@ from quorate.celery.consuming import ConsumingChannel
 from quorate.celery.events import EventChannel
 from quorate.celery.options import outage_options, this_process
 from quorate.celery.reserve import is_sending_follow_up, unwrap_oom
-from quorate.celery.unacked import log
+from quorate.celery.shared import log
 from quorate.client.core.errors import OutcomeUnknownError
 from quorate.client.redis_py.blocking_connection import BlockingOnceConnection
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S, once_options

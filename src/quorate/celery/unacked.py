@@ -27,7 +27,6 @@ script returns it without the mark, because that option does not limit scripts.
 # ruff: noqa: ANN401
 
 import json
-import logging
 import re
 import uuid
 from collections.abc import Iterable, Iterator, Sequence
@@ -40,11 +39,10 @@ from kombu.utils.json import dumps
 
 from quorate.celery.batches import BACKLOG_PARTS, BatchSize
 from quorate.celery.records import MalformedError, decode_for_routing, split
+from quorate.celery.shared import NO_TICKET, exceeds_size_limit, log
 from quorate.client.core.errors import OutcomeUnknownError, ReplyLostError, SessionExpiredError
 from quorate.client.redis_py.errors import RedisNotExecutedError
 from quorate.runtime.clock import wall_clock_ms
-
-log = logging.getLogger("quorate.celery")
 
 MAX_TAKEN_BYTES = 256 * 1024
 """A take ends with the message that reaches this total size."""
@@ -60,11 +58,8 @@ MAX_DEAD_LETTERS = 1000
 """The length of each queue's dead-letter list."""
 MAX_DEAD_LETTER_BYTES = 16 * 1024 * 1024
 """The total size of the messages in such a list, apart from the newest."""
-NO_TICKET = -1
-"""Replaces a node's ticket if the consumer has not waited."""
 ROUNDS_EXPIRY_S = 7 * 24 * 3600
 """Removes the saved rounds if no further consumer starts."""
-_TOO_LARGE = re.compile(r"(string|request|transaction|memory|reply) exceeds maximum allowed")
 
 # In each script, the keys are `unacked`, `unacked_index` and then lists.
 # The arguments of `_TAKE`: the score, the fields of `BatchSize`, `BACKLOG_PARTS`, the most bytes,
@@ -187,10 +182,6 @@ return {cutoffs or '[]', type(clock) == 'number' and clock - saved or 0}"""
 _Command = tuple[Any, ...]
 _Batch = list[tuple[str, bytes | None]]
 """Tags with their records."""
-
-
-def exceeds_size_limit(error: redis.ResponseError) -> bool:
-    return _TOO_LARGE.search(str(error)) is not None
 
 
 def compact_json(value: object) -> bytes:
@@ -333,7 +324,7 @@ class UnackedMessages:
         try:
             (dropped,) = self._send([self._script(_SET_ASIDE, [key], tag, message, *limits)])
         except redis.ResponseError as error:
-            log.error("dropping %s, because %r cannot store it: %s", what, key, error)  # noqa: TRY400
+            log.error("dropping %s, because %r cannot store it: %s", what, key, error)
             self.remove([tag])
             return
         if dropped is not None:
