@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
-from tests.client.clients import CLIENTS, GAP, all_clients
+from tests.client.clients import CLIENTS, all_clients
 from tests.integration.lossy_proxy import losing_reply
 from tests.integration.test_recover import own_options, run, serving
 from tests.support.cluster import SteadyCluster
@@ -167,10 +167,11 @@ def test_waits_and_subscriptions_outlive_their_node(healed_cluster):
         healed_cluster.kill(node)
         healed_cluster.leader()
         plain.xadd("events", {"f": "in between"})
+        plain.publish("news", "in between")
         plain.rpush("jobs", *"abcd")
         assert sorted(pop.result(HANG_S) for pop in pops) == [b"a", b"b", b"c", b"d"]
         assert [read.result(HANG_S) for read in reads] == [[b"in between"]] * 4
-        assert [client.receive() for client in subscribers] == [GAP] * 4
+        assert [client.receive() for client in subscribers] == [b"in between"] * 4
         plain.publish("news", "again")
         assert [client.receive() for client in subscribers] == [b"again"] * 4
 

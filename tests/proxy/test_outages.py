@@ -95,25 +95,22 @@ def test_unsent_write_of_a_client_that_has_timed_out_is_dropped():
     assert rig.metric("abandoned_writes_total") == 1
 
 
-@pytest.mark.parametrize("command", ["SUBSCRIBE c", "MONITOR"])
-def test_pinned_link_ends_with_its_node(command):
+def test_monitor_ends_with_its_node():
     rig = Rig(3)
     client = rig.connect()
-    client.call(command)
-    rig.connect().call("PUBLISH c seen; GET seen")
+    client.call("MONITOR")
+    rig.connect().call("GET seen")
     rig.run(1.5)
     assert b"seen" in client.take()
     rig.leader.kill(power=False)
     assert rig.until(lambda: client.is_closed) < 1
 
 
-def test_node_without_a_majority_is_a_master_that_is_not_ready_and_keeps_no_subscriber():
-    rig = Rig(2)
-    subscriber, problems = rig.connect(), []
-    subscriber.call("SUBSCRIBE c")
+def test_node_without_a_majority_is_a_master_that_is_not_ready():
+    rig, problems = Rig(2), []
     next(each for each in rig.cluster.up if each is not rig.leader).kill(power=False)
     rig.proxy.check_cluster(problems.append)
-    rig.until(lambda: subscriber.is_closed and problems, 0.1)
+    rig.until(lambda: problems, 0.1)
     assert "no node has served" in problems[0]
     role, hello, info = rig.connect().call("ROLE; HELLO 3; INFO replication")
     assert role[0] == hello[b"role"] == b"master"
@@ -129,13 +126,7 @@ def test_subscriber_leaves_a_former_leader_though_no_other_client_looks_for_the_
     rig.cluster.network.cut(links_between(minority, {*rig.cluster.servers} - minority))
     rig.run(5)
 
-    def stays_subscribed():
-        subscriber = rig.connect()
-        subscriber.call("SUBSCRIBE c")
-        rig.run(5)
-        return not subscriber.is_closed
-
-    assert any(stays_subscribed() for _ in range(len(minority) + 2))
+    assert rig.connect().call("SUBSCRIBE c") == [[b"subscribe", b"c", 1]]
 
 
 def test_client_that_gives_up_before_a_race_leaves_a_node_that_is_cut_off():
@@ -211,7 +202,7 @@ def test_pinned_client_gets_the_replies_to_its_writes(pin):
     rig.run(1)
     replies = [each for each in client.replies(0) if each != [b"invalidate", None]]
     assert replies == [1, b"OK", b"QUEUED", [2], b"2"]
-    assert client.is_closed == ("SUBSCRIBE" in pin)
+    assert client.is_closed == ("TRACKING ON; SUBSCRIBE" in pin)
 
 
 def test_killed_client_gets_the_reply_to_its_write():

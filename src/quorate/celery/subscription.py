@@ -19,10 +19,10 @@ from uuid import uuid4
 
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.pipelines.subscriber import (
-    MAX_NAMES_PER_REQUEST,
     MAX_UNREAD_BYTES,
     SubscriberCore,
 )
+from quorate.client.core.pipelines.subscriptions import MAX_NAMES_PER_REQUEST
 from quorate.client.redis_py.blocking_connection import STALLED_S, BlockingOnceConnection
 from quorate.client.redis_py.errors import parse_error
 from quorate.runtime.clock import monotonic_us, wall_clock_ms

@@ -15,6 +15,7 @@ from quorate.client.core.pipelines.subscriber import (
     SubscriberRequest,
 )
 from quorate.client.core.pipelines.waiting import slice_for
+from quorate.node.limits import NodeLimits
 
 
 def once(driver, name, action):
@@ -181,9 +182,7 @@ def test_subscriptions_move_to_another_node(fail):
     fail(cluster)
     began = cluster.now
     subscriber.submit("SUBSCRIBE c")
-    gap, confirmation = subscriber.receive(2)
-    assert isinstance(gap, MessageGap)
-    assert confirmation == [b"subscribe", b"c", 3]
+    assert subscriber.receive(1) == [[b"subscribe", b"c", 3]]
     assert cluster.now - began < 6 * SECOND
     publisher = Driver(cluster, known=subscriber.known, seed=1)
     publisher.call("PUBLISH b 0", "PUBLISH a 1", "PUBLISH p 2", "SPUBLISH s 3", "PUBLISH c 4")
@@ -201,9 +200,12 @@ def test_idle_subscriber_leaves_a_silent_node():
     cluster = started()
     subscriber = subscribed(cluster)
     subscriber.link.send = lambda *_: None
-    began = cluster.now
-    assert "does not answer" in subscriber.receive(1)[0].reason
+    silent, began = subscriber.link, cluster.now
+    subscriber.run_until(
+        lambda: subscriber.core.is_receiving and silent not in subscriber.links.values()
+    )
     assert cluster.now - began < 7 * SECOND
+    assert not subscriber.core.has_unread
 
 
 @pytest.mark.long
@@ -246,7 +248,19 @@ def test_outage_is_reported_and_the_subscriptions_return():
     for node in sorted(cluster.down):
         cluster.restart(cluster[node])
     cluster.run_until_led()
+    Driver(cluster, seed=1).call("PUBLISH a missed")
+    assert subscriber.receive(1) == [[b"message", b"a", b"missed"]]
+
+
+def test_gap_is_reported_if_no_node_has_the_messages():
+    cluster = started(limits=NodeLimits(kept_message_bytes=1_000))
+    subscriber, publisher = subscribed(cluster), Driver(cluster, seed=1)
+    subscriber.link.close()
+    publisher.call(*["PUBLISH a lost"] * 10)
     assert isinstance(subscriber.receive(1)[0], MessageGap)
+    subscriber.link.close()
+    publisher.call("PUBLISH a kept")
+    assert subscriber.receive(1) == [[b"message", b"a", b"kept"]]
 
 
 @pytest.mark.long

@@ -22,10 +22,10 @@ from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.requests import Words
 from quorate.client.core.pipelines.subscriber import (
-    SUBSCRIPTION_COMMANDS,
     MessageGap,
     SubscriberCore,
 )
+from quorate.client.core.pipelines.subscriptions import SUBSCRIPTION_COMMANDS
 from quorate.client.core.pipelines.waiting import slice_for
 from quorate.client.core.settings import ClerkSettings
 from quorate.client.drivers.dialer import Dialer

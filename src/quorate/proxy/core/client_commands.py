@@ -123,7 +123,7 @@ def _describe(client: ProxyClient) -> bytes:
     transaction, pin, now = client.transaction, client.pin, client.now()
     library, version, client_name = client.context.names
     is_tracking = pin is not None and pin.core.is_tracking
-    counts = [0, 0, 0] if pin is None else map(len, pin.core.names.values())
+    counts = [0, 0, 0] if pin is None else map(len, pin.core.subscriptions.names.values())
     flags = {
         "O": pin is not None and pin.core.is_monitor,
         "P": client.is_subscribed,

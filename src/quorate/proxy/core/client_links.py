@@ -122,7 +122,7 @@ class ClientLinks:
             route = route._replace(
                 profile=self.sender.profile, first=server or route.cluster.leader
             )
-            self.pin = Pin(self._host, route, self._shared.rng, owner)
+            self.pin = Pin(self._host, route, self._shared, owner)
         return self.pin
 
     def unpin(self) -> None:

@@ -13,7 +13,7 @@ from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import FREELY, Repeat, Words
 from quorate.client.core.pipelines.runs import MAX_RUN_COMMANDS, Handling, handling_of
-from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
+from quorate.client.core.pipelines.subscriptions import SUBSCRIPTION_COMMANDS
 from quorate.kv.definitions.settings import CLUSTER_SETTINGS
 from quorate.kv.errors import RefusedError
 from quorate.node.features.redis_cluster.commands import DISABLED, REDIS_CLUSTER

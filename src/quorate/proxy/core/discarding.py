@@ -9,7 +9,7 @@ errors.
 from typing import Final
 
 from quorate.client.core.pipelines.requests import Words
-from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
+from quorate.client.core.pipelines.subscriptions import SUBSCRIPTION_COMMANDS
 from quorate.proxy.core.open_transaction import OpenTransaction
 
 _CHANGING_CONTEXT: Final = frozenset(

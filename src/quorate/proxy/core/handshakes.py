@@ -27,7 +27,7 @@ from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import Words
 from quorate.client.core.pipelines.runs import Handling, handling_of
-from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
+from quorate.client.core.pipelines.subscriptions import SUBSCRIPTION_COMMANDS
 from quorate.protocol.command_kinds import NODE_COMMANDS
 from quorate.protocol.replies import ErrorReply
 from quorate.proxy.core.input import ClientInput

@@ -26,6 +26,8 @@ MAX_BATCHES = 2
 A higher limit would produce smaller batches, which cost the nodes more.
 """
 LARGE_BYTES: Final = 16 * 1024
+MAX_MOVES: Final = 64
+"""How many subscribers may look for a new node at the same time."""
 
 CoreT = TypeVar("CoreT", bound=Core)
 
@@ -139,12 +141,33 @@ class ProxyLinks:
         self.route = route
         self.rng = rng
         self.for_data = LinkPool(self.new_link)
+        self.moves = MoveQueue()
         self._host = host
         self._shared_meter = shared_meter
 
     def new_link(self, profile: Profile, meter: ReplyMeter | None = None) -> DrivenLink:
         new_core = partial(CommandLink, self.route._replace(profile=profile), self.rng, MAX_BATCHES)
         return self._host.drive(new_core, meter or self._shared_meter)
+
+
+class MoveQueue:
+    """Lets subscribers take turns in moving, because thousands at once would stall the proxy."""
+
+    def __init__(self) -> None:
+        self._moving: set[Callable[[], None]] = set()
+        self._waiting: OrderedDict[Callable[[], None], None] = OrderedDict()
+
+    def update(self, start: Callable[[], None], *, is_moving: bool) -> None:
+        """Adds or removes a subscriber. Its `start` is called when it is its turn."""
+        if not is_moving:
+            self._moving.discard(start)
+            self._waiting.pop(start, None)
+        elif start not in self._moving:
+            self._waiting[start] = None
+        while self._waiting and len(self._moving) < MAX_MOVES:
+            first = self._waiting.popitem(last=False)[0]
+            self._moving.add(first)
+            first()
 
 
 class LinkPool:

@@ -1,21 +1,21 @@
 """Pinned links: connections tied to one node, for subscriptions, tracking and `MONITOR`.
 
-A pinned link finds a node like any other link, but usually ends when that node fails. It never
-retries a write. Replies and pushes keep their order.
+A pinned link finds a node like any other link. It never retries a write. Replies and pushes keep
+their order.
 
-A frozen or partitioned node is silent, just like a node that has no messages to deliver. A `PING`
-tells them apart, because a node answers a subscriber or a client-side cache only while it can reach
-a majority.
+A frozen or partitioned node is silent, just like a node that has no invalidations to deliver. A
+`PING` tells them apart, because a node answers a client-side cache only while it can reach a
+majority.
 
-Four kinds of links move to another node instead of ending:
+A link ends when its node fails, except for three kinds, which move to another node:
 
-* **A link whose first command is unanswered.** An unconfirmed subscription has no gap to report,
-  and some libraries reconnect only once.
+* **A link whose first command is unanswered.** It has nothing to lose.
 * **A cache that receives its own invalidations.** It is told to drop everything, as after
   `FLUSHALL`.
-* **A subscriber that a disconnect would harm more than a gap** (`JobRules.may_miss`).
-* **A subscriber to only `+switch-master`.** It has nothing to miss. The link drops every message on
-  that channel, because the message would lead a Sentinel client past the proxy.
+* **A subscriber.** Its `Subscriptions` resume without a gap. If no node can resume them, the link
+  ends, unless a disconnect would do more harm than the gap (`JobRules.may_miss`). A subscriber to
+  only `+switch-master` has nothing to miss: the link drops every message on that channel, because
+  the message would lead a Sentinel client past the proxy.
 """
 
 import enum
@@ -34,14 +34,17 @@ from quorate.client.core.errors import OutcomeUnknownError, is_busy, is_error
 from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import LinkRequest, Words
-from quorate.client.core.pipelines.subscriber import (
-    PING_INTERVAL_US,
+from quorate.client.core.pipelines.subscriptions import (
+    HEARTBEAT_US,
     SUBSCRIPTION_COMMANDS,
-    is_outage,
+    OwnCommand,
+    Subscriptions,
+    is_message,
+    without_position,
 )
 from quorate.protocol.sentinel import SWITCH_CHANNEL
-from quorate.proxy.core.links import ProxyHost, ReplyMeter, reply_bytes
-from quorate.wire.resp_reply import encode_push
+from quorate.proxy.core.links import ProxyHost, ProxyLinks, ReplyMeter, reply_bytes
+from quorate.wire.resp_reply import encode_bulk, encode_push
 
 ID_IN_HELLO = re.compile(rb"(?<=\r\nid\r\n:)\d+")
 INVALIDATION_HEADS = ([b"invalidate"], [b"message", b"__redis__:invalidate"])
@@ -51,8 +54,10 @@ USUAL_PING_US = 50_000
 """The time that a node may take for each `PING` without counting as slow."""
 _FORGIVEN_PART = 10
 """Each second of further delay is forgiven after this many seconds."""
+PING_PATIENCE_US = 1_000_000
+"""How long a subscriber's `PING` waits for a move. Then the link answers, because a library whose
+health check times out would reconnect, and so miss messages."""
 
-_MESSAGES = (b"message", b"pmessage", b"smessage")
 _is_monitor_line = re.compile(rb"\+\d+\.\d{6} \[").match
 _OWN_PING = [b"PING"]
 _OWN_HELLO = [b"HELLO"]
@@ -66,10 +71,6 @@ class PushedInvalidation(NamedTuple):
 
 
 _EMPTY_THE_CACHE = PushedInvalidation(encode_push([b"invalidate", None], 3), None)
-
-
-class _Resubscription(list[bytes]):
-    """A subscription whose confirmations the client already received from an earlier node."""
 
 
 class _RepeatedCaching(list[bytes]):
@@ -91,9 +92,9 @@ class PinnedLink(RoutedCore):
         self.has_ended = False
         self.id = 0
         """The node's id for the connection; 0 until the node has reported it."""
-        self.names: dict[bytes, set[bytes]] = {
-            kind: set() for kind in (b"subscribe", b"psubscribe", b"ssubscribe")
-        }
+        self.subscriptions = Subscriptions(self._connections)
+        self.has_turn = False
+        """Whether the `MoveQueue` lets the subscriptions look for a node."""
         self.is_monitor = False
         self.is_target = False
         """Whether another client has redirected its invalidations here."""
@@ -104,19 +105,19 @@ class PinnedLink(RoutedCore):
         self._forgiven_at = 0  # when the earlier delays will have been forgiven
         self.protocol = route.profile.protocol
         self._request: LinkRequest | None = None
-        self._unsent: list[Words] = [_OWN_HELLO]
+        self._submitted_at = 0
+        self._opening: list[Words] = [_OWN_HELLO]  # the first commands for the next node
+        self._unsent: list[Words] = []
         self._sent: deque[Words] = deque()
-        self._confirmed = 0  # the confirmations received for the oldest unanswered command
         self._between: list[bytes] = []  # pushes that go before the request's next reply
         self._tracking: dict[tuple[bytes, ...], None] = {}  # each `CLIENT TRACKING ON` in effect
         self._caching: Words | None = None  # the client's `CLIENT CACHING`, which `PING` uses up
         self._number: int | None = None
         self._heard_at = 0
-        self._has_only_subscribed = True
 
     @property
     def is_subscribed(self) -> bool:
-        return any(self.names.values())
+        return self.subscriptions.is_subscribed
 
     @property
     def is_tracking(self) -> bool:
@@ -137,11 +138,9 @@ class PinnedLink(RoutedCore):
         return reply_bytes(self._request) + sum(map(len, self._between)) if self._request else 0
 
     def submit(self, request: LinkRequest, now: int) -> None:
-        self._now, self._request = now, request
+        self._now, self._submitted_at, self._request = now, now, request
         self._connections.profile = request.profile  # for the next connection, if the link moves
         self._unsent += request.commands
-        name = request.commands[0][0]
-        self._has_only_subscribed &= name in SUBSCRIPTION_COMMANDS or name == b"PING"
 
     def request_ping(self, now: int) -> int:
         """Requests a new `PING`, and returns the value `pongs` will have once it is answered."""
@@ -180,29 +179,33 @@ class PinnedLink(RoutedCore):
             self._connections.received(connection, reply.value, now)
         elif self.has_ended:
             return
-        elif self._shows_outage(reply.value):
-            self._connections.request_refused(connection, reply.value, now)
+        elif self._is_refusal(reply.value):
+            self.subscriptions.note_refusal(connection, reply.value, now)
             self._leave_node()
         elif (answer := self._answer_in(reply)) is None:
             self.progressed(connection, now)
         else:
             self._connections.received(connection, reply.value, now)
-            self._confirmed = 0
             command = self._sent.popleft()
-            if command is not _OWN_HELLO:  # or a node without a majority would reset the backoff
-                self._connections.node_answered(now)
             if command is _OWN_HELLO:
                 found = ID_IN_HELLO.search(reply.data)
                 self.id, self.has_ended = int(found[0]) if found else 0, not found
-            elif isinstance(command, _Resubscription | _RepeatedCaching):
-                self.has_ended = is_error(reply.value)
-            elif isinstance(command, _RepeatedTracking):
-                self.has_ended = is_error(reply.value)
-                self.unread.append(_EMPTY_THE_CACHE)  # the client may have cached its own writes
-            elif command is _OWN_PING:
-                self._note_pong(now)
+            elif isinstance(command, OwnCommand):
+                self.has_ended = is_error(reply.value) and command[0] in SUBSCRIPTION_COMMANDS
             else:
-                self._add_reply(command, answer)
+                self._connections.node_answered(now)  # any node answers the commands above
+                self._handle_answer(command, answer)
+
+    def _handle_answer(self, command: Words, answer: RawReply) -> None:
+        if isinstance(command, _RepeatedCaching):
+            self.has_ended = is_error(answer.value)
+        elif isinstance(command, _RepeatedTracking):
+            self.has_ended = is_error(answer.value)
+            self.unread.append(_EMPTY_THE_CACHE)  # the client may have cached its own writes
+        elif command is _OWN_PING:
+            self._note_pong(self._now)
+        else:
+            self._add_reply(command, answer)
 
     def _note_pong(self, now: int) -> None:
         if self.pongs < self._wanted_pongs:
@@ -211,29 +214,30 @@ class PinnedLink(RoutedCore):
         self._awaited_since = now
         self.pongs += 1
 
-    def _shows_outage(self, value: object) -> bool:
-        """Whether a reply signals an outage. A client's script may return any error code."""
-        is_own_ping = bool(self._sent) and self._sent[0] is _OWN_PING
-        return is_outage(value) if is_own_ping or self._has_only_subscribed else is_busy(value)
+    def _is_refusal(self, value: object) -> bool:
+        """Whether a reply calls for another node. A client's script may return any error code."""
+        name = self._sent[0][0] if self._sent else b"PING"
+        is_own = bool(self._sent) and (self._sent[0] is _OWN_HELLO or self._awaits_own_command)
+        if is_own or name == b"PING" or name in SUBSCRIPTION_COMMANDS:
+            return self.subscriptions.is_refusal(value)
+        return is_busy(value)
+
+    @property
+    def _awaits_own_command(self) -> bool:
+        return bool(self._sent) and isinstance(self._sent[0], OwnCommand)
 
     def _answer_in(self, reply: RawReply) -> RawReply | None:
         """Passes a push on. Returns the reply to the first command, if that is complete."""
-        kind = reply.value[0] if isinstance(reply.value, list) and reply.value else None
-        name = self._sent[0][0] if self._sent else b""
-        if name in SUBSCRIPTION_COMMANDS and kind == name.lower():
-            if not isinstance(self._sent[0], _Resubscription):
-                self.unread.append(reply.data)
-            return _NO_REPLY if self._confirm(name.lower(), reply.value[1]) else None
-        is_push = (
-            not self._sent
-            or reply.data.startswith(b">")
-            or (self.protocol == 2 and self.is_subscribed and kind in _MESSAGES)
-            or (self.is_monitor and _is_monitor_line(reply.data))
-        )
-        if not is_push:
-            return reply
-        if kind in _MESSAGES and reply.value[-2] == SWITCH_CHANNEL:
-            return None
+        value, is_own = reply.value, self._awaits_own_command
+        name, is_push = self._sent[0][0] if self._sent else b"", reply.data.startswith(b">")
+        if is_message(value) and (is_push or (self.protocol == 2 and self.is_subscribed) or is_own):
+            self.subscriptions.note_message(value)
+            if value[-2] == SWITCH_CHANNEL:
+                return None
+        elif name and not (self.is_monitor and _is_monitor_line(reply.data)):
+            is_answer = not is_push or value[0] in {name.lower(), b"position"}
+            if is_answer:
+                return self._confirm(reply) if is_own or name in SUBSCRIPTION_COMMANDS else reply
         is_between = self._request is not None and self._request.replies
         if is_between:
             self._between.append(reply.data)
@@ -243,12 +247,14 @@ class PinnedLink(RoutedCore):
             self.unread.append(reply.data)
         return None
 
-    def _confirm(self, kind: bytes, name: bytes) -> bool:
-        """Notes one confirmation; returns whether it is the last of its command."""
-        names, expected = self.names[kind.replace(b"un", b"")], len(self._sent[0]) - 1
-        (names.add if kind in self.names else names.discard)(name)
-        self._confirmed += 1
-        return self._confirmed == expected if expected else not names
+    def _confirm(self, reply: RawReply) -> RawReply | None:
+        """Like `_answer_in`, for the commands of `subscriptions`. A confirmation is a push."""
+        is_last = self.subscriptions.note_reply(self._sent[0], reply.value, self._now)
+        if is_error(reply.value):
+            return reply
+        if not self._awaits_own_command:
+            self.unread.append(without_position(reply).data)
+        return _NO_REPLY if is_last else None
 
     def _add_reply(self, command: Words, reply: RawReply) -> None:
         request = self._request
@@ -279,7 +285,8 @@ class PinnedLink(RoutedCore):
                 self._caching = command
 
     def deadline(self) -> int | None:
-        times = (self._connections.deadline(has_work=self._is_searching), self._ping_at)
+        search_at = self._connections.deadline(has_work=self._is_searching)
+        times = (search_at, self._ping_at, self._pong_at)
         return min((time for time in times if time is not None), default=None)
 
     def take_ready(self) -> ClerkReady:
@@ -291,45 +298,68 @@ class PinnedLink(RoutedCore):
             self._forgiven_at, self._awaited_since = 0, self._now
         self._number = connections.current_number
         if self._number is not None:
-            commands, self._unsent = self._unsent, []
-            is_silent = not commands and (due := self._ping_at) is not None and self._now >= due
-            if is_silent or (self.pongs < self._wanted_pongs and not self._sent):
-                repeated = [_RepeatedCaching(self._caching)] if self._caching else []
-                commands = [_OWN_PING, *repeated, *commands]
+            commands = self._take_commands()
             self._sent += commands
             for command in commands:
                 connections.send_alone(command, tuple(command), self._now)
+        if (pong_at := self._pong_at) is not None and self._now >= pong_at:
+            ping = self._unsent.pop()
+            self._add_reply(ping, _pong(ping, self.protocol))
         return connections.take_ready([])
+
+    def _take_commands(self) -> list[Words]:
+        subscriptions, commands, self._opening = self.subscriptions, self._opening, []
+        if self.is_subscribed or any(each[0] in SUBSCRIPTION_COMMANDS for each in self._unsent):
+            commands += subscriptions.take_commands()
+        if subscriptions.is_moving:
+            return commands
+        commands, self._unsent = commands + self._unsent, []
+        is_due = not commands and (due := self._ping_at) is not None and self._now >= due
+        if is_due and self._is_plain_subscriber:
+            return [subscriptions.heartbeat()]
+        if is_due or (self.pongs < self._wanted_pongs and not self._sent):
+            repeated = [_RepeatedCaching(self._caching)] if self._caching else []
+            return [_OWN_PING, *repeated, *commands]
+        return commands
 
     @property
     def _ping_at(self) -> int | None:
         if self._number is None or self._sent:
             return None
+        if self._is_plain_subscriber:
+            return self.subscriptions.heartbeat_at
         awaits_pushes = self.is_tracking or self.is_subscribed or self.is_target
-        return self._heard_at + PING_INTERVAL_US if awaits_pushes else None
+        return self._heard_at + HEARTBEAT_US if awaits_pushes else None
+
+    @property
+    def _pong_at(self) -> int | None:
+        """When the link answers the client's `PING` itself."""
+        is_held = self.is_moving and len(self._unsent) == 1 and self._unsent[0][0] == b"PING"
+        return self._submitted_at + PING_PATIENCE_US if is_held else None
+
+    @property
+    def is_moving(self) -> bool:
+        return self.subscriptions.is_moving and not self.has_ended
 
     @property
     def _is_searching(self) -> bool:
-        return self._number is None and not self.has_ended
+        return self._number is None and not self.has_ended and (self.has_turn or not self.is_moving)
 
     def _lost(self, _unanswered: Unanswered) -> None:
         if self._number not in {None, self._connections.current_number}:
             self._leave_node()
 
     def _leave_node(self) -> None:
+        self.subscriptions.leave_node()
+        restoring: list[Words] = []
         if self.is_plain_cache:
             self.unread.append(_EMPTY_THE_CACHE)
-            restoring: list[Words] = [*map(_RepeatedTracking, self._tracking)]
+            restoring += map(_RepeatedTracking, self._tracking)
             restoring += [_RepeatedCaching(self._caching)] if self._caching else []
-        elif not (self.has_purpose or self._confirmed):
-            restoring = []
-        elif self._may_miss_messages:
-            kinds = [(kind.upper(), sorted(names)) for kind, names in self.names.items() if names]
-            restoring = [_Resubscription([kind, *names]) for kind, names in kinds]
-        else:
+        elif self.has_purpose and not self._may_move_subscriptions:
             self.has_ended = True
             return
-        self._number, self._confirmed, self._unsent = None, 0, [_OWN_HELLO, *restoring]
+        self._number, self.id, self._opening, self._unsent = None, 0, [_OWN_HELLO], restoring
         self._sent.clear()
         if self._request is not None:  # restart the request, since no node tracks its earlier reads
             self._request.replies, self._between = [], []
@@ -348,12 +378,23 @@ class PinnedLink(RoutedCore):
         )
 
     @property
-    def _may_miss_messages(self) -> bool:
-        names = [name for each in self.names.values() for name in each]
-        if self._confirmed and not isinstance(self._sent[0], _Resubscription):
-            return False  # the client has received only some of a command's confirmations
-        is_harmless = all(name == SWITCH_CHANNEL or self._may_miss(name) for name in names)
-        return self._has_only_subscribed and bool(names) and is_harmless
+    def _is_plain_subscriber(self) -> bool:
+        return self.is_subscribed and not (self.is_tracking or self.is_monitor or self.is_target)
+
+    @property
+    def _may_move_subscriptions(self) -> bool:
+        names = (name for each in self.subscriptions.names.values() for name in each)
+        return self._is_plain_subscriber and (
+            not self.subscriptions.has_gap
+            or all(name == SWITCH_CHANNEL or self._may_miss(name) for name in names)
+        )
+
+
+def _pong(ping: Words, protocol: int) -> RawReply:
+    text = ping[1] if len(ping) > 1 else b""
+    if protocol == 2:
+        return RawReply(None, encode_push([b"pong", text], 2))
+    return RawReply(None, encode_bulk(text) if len(ping) > 1 else b"+PONG\r\n")
 
 
 def _is_invalidation(push: object) -> bool:
@@ -405,13 +446,14 @@ class PinState(enum.Enum):
 class Pin:
     """A client's `PinnedLink`, with the interface of other links."""
 
-    def __init__(self, host: ProxyHost, route: Route, rng: random.Random, owner: PinOwner) -> None:
-        self.core = core = PinnedLink(route, rng, owner.may_miss)
+    def __init__(self, host: ProxyHost, route: Route, links: ProxyLinks, owner: PinOwner) -> None:
+        self.core = core = PinnedLink(route, links.rng, owner.may_miss)
         self.state = PinState.LIVE
         self.tracking_options: frozenset[bytes] = frozenset()
         """The option names from the client's `CLIENT TRACKING ON`, in upper case."""
         self.redirect: Redirect | None = None
         self._host = host
+        self._moves = links.moves
         self._owner = owner
         self._call: DriverCall | None = None
         self._timer_at: int | None = None  # one timer serves the deadlines of many requests
@@ -489,7 +531,13 @@ class Pin:
         else:
             self._watch_deadline()
 
+    def _start_move(self) -> None:
+        self.core.has_turn = True
+        self.wake()
+
     def _end_turn(self) -> None:
+        self.core.has_turn &= self.core.is_moving
+        self._moves.update(self._start_move, is_moving=self.core.is_moving)
         while self.core.unread and self.state is PinState.LIVE:
             if isinstance(item := self.core.unread.popleft(), LinkRequest):
                 self._answer(item.replies)

@@ -10,7 +10,7 @@ from quorate.client.core.errors import ClerkError
 from quorate.client.core.pipelines.errors import ClusterMovedError, NoRouteError
 from quorate.client.core.pipelines.replies import RawReply, elements_of
 from quorate.client.core.pipelines.requests import Words
-from quorate.client.core.pipelines.subscriber import is_outage
+from quorate.client.core.pipelines.subscriptions import is_outage
 from quorate.kv.errors import RefusedError
 from quorate.proxy.core.asking import admit, ask, tell_pin
 from quorate.proxy.core.caches import cover_queued_call

@@ -365,6 +365,10 @@ class ServerConnections:
             self._servers.prefer_to_resume(connection.server)
         self._mark_failed(connection, str(refusal), now)
 
+    def avoid_node(self, number: int) -> bool:
+        """Records that a node lacks what the core needs; returns whether all others were tried."""
+        return self._servers.avoid(self._serving[number].server)
+
     def take_unread(self, number: int, refusal: ErrorReply, now: int) -> Unanswered:
         """Handles an error after which the node stops reading; returns the later requests."""
         connection = self._serving[number]

@@ -56,6 +56,7 @@ class ServerChoice:
         self._last = ""  # the node tried last
         self._tried: set[str] = set()  # nodes tried in this round; each is tried once
         self._unreachable: set[str] = set()  # nodes that could not be reached when last tried
+        self._avoided: set[str] = set()  # see `avoid`
         self._has_failed = False  # whether a reachable node has failed since the last success
         self._preferred: tuple[str, Purpose] | None = None
         self._resumptions = 0  # since a request last succeeded
@@ -90,7 +91,7 @@ class ServerChoice:
         if leader is None or (leader == self._unreachable_leader and leader != at):
             return False
         self._unreachable_leader = None
-        if leader == at:
+        if leader == at or leader in self._avoided:
             return False
         self._preferred = leader, Purpose.LEADER
         return True
@@ -145,7 +146,15 @@ class ServerChoice:
 
     def suggest(self, server: str) -> None:
         """Makes `server` the next node to try, unless another node is already preferred."""
-        self._preferred = self._preferred or (server, Purpose.ROUND_ROBIN)
+        if server not in self._avoided:
+            self._preferred = self._preferred or (server, Purpose.ROUND_ROBIN)
+
+    def avoid(self, server: str) -> bool:
+        """Puts a node behind all others, even if it leads; returns whether it was there already."""
+        was_avoided = server in self._avoided
+        self._avoided.add(server)
+        self._tried = {*self._avoided}
+        return was_avoided
 
     def prefer_to_resume(self, server: str) -> None:
         """Makes `server` the next node to try, because it may still be working on a write.
@@ -165,6 +174,7 @@ class ServerChoice:
         self._has_failed = False
         self._resumptions = 0
         self._backoff.reset()
+        self._avoided.clear()
         if len(self._tried) > 1:
             self._tried = {self._last}
 

@@ -7,5 +7,6 @@
 - A `caller` represents one application connection, and passes each request to a link.
 - A `link` is the core that delivers requests, which pass through `stages`. Its `queues` decide when
   a write starts or is rejected, and its `batches` get the write executed exactly once.
-- `subscriber` is the core for a pub/sub connection, on which a node pushes messages.
+- `subscriber` is the core for a pub/sub connection, on which a node pushes messages. Its
+  `subscriptions` resume on another node; the proxy uses that module too.
 """

@@ -22,7 +22,7 @@ from quorate.client.core.pipelines.runs import (
     next_run,
 )
 from quorate.client.core.pipelines.sender import Sender
-from quorate.client.core.pipelines.subscriber import SUBSCRIPTION_COMMANDS
+from quorate.client.core.pipelines.subscriptions import SUBSCRIPTION_COMMANDS
 from quorate.client.core.pipelines.waiting import (
     MAX_SLICE_US,
     BlockingCalls,

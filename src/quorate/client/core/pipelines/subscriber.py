@@ -1,12 +1,7 @@
-"""The core of a pub/sub connection, which resubscribes at another node when its node fails.
+"""The core of a pub/sub connection, which resumes on another node when its node fails.
 
-A node delivers every message for as long as the connection lasts. Messages can therefore be lost
-only between two connections, or if the application does not read them in time. In both cases the
-subscriber reports a `MessageGap`.
-
-A hung or partitioned node sends nothing, just like a healthy node that has no messages. A `PING`
-tells them apart, because a node answers a subscriber's `PING` only while it is in contact with a
-majority.
+Messages are lost only if no node can resume the `Subscriptions`, or if the application does not
+read them in time. In both cases the subscriber reports a `MessageGap`.
 """
 
 import random
@@ -19,13 +14,18 @@ from quorate.client.core.engine.connections import Unanswered
 from quorate.client.core.engine.interface import ClerkReady
 from quorate.client.core.engine.route import Route
 from quorate.client.core.engine.routed import RoutedCore
-from quorate.client.core.errors import Meaning, NotExecutedError, is_busy, meaning_of
+from quorate.client.core.errors import NotExecutedError
 from quorate.client.core.pipelines.replies import value_of
 from quorate.client.core.pipelines.requests import Words
+from quorate.client.core.pipelines.subscriptions import (
+    SUBSCRIBE_COMMANDS,
+    OwnCommand,
+    Subscriptions,
+    is_message,
+    without_position,
+)
 from quorate.protocol.replies import ErrorReply
 
-PING_INTERVAL_US = 1_000_000
-"""After this much silence, the subscriber pings the node."""
 MAX_REPLY_TIMEOUT_US = 5_000_000
 """Caps the reply timeout. Applications raise it for slow commands, but subscribers send none."""
 REFUSAL_PAUSE_US = 1_000_000
@@ -33,16 +33,7 @@ MAX_UNREAD_BYTES = 32 * 1024 * 1024
 """Beyond this, the unread messages and replies are replaced by a gap. A node has the same limit."""
 MAX_KEPT_REPLIES = 10_000
 """How many of the newest unread confirmations and errors are kept when that limit is hit."""
-MAX_NAMES_PER_REQUEST = 512
 _BYTES_PER_ITEM = 200  # the memory overhead of an item, in addition to its strings
-
-_SUBSCRIBE_OF = {
-    b"unsubscribe": b"subscribe",
-    b"punsubscribe": b"psubscribe",
-    b"sunsubscribe": b"ssubscribe",
-}
-_MESSAGES = (b"message", b"pmessage", b"smessage")
-SUBSCRIPTION_COMMANDS = frozenset(name.upper() for pair in _SUBSCRIBE_OF.items() for name in pair)
 
 
 class MessageGap(msgspec.Struct, frozen=True):
@@ -59,28 +50,28 @@ class SubscriberRequest(msgspec.Struct, eq=False):
     """One of `SUBSCRIPTION_COMMANDS`, or `PING`.
 
     Attributes:
-        kind: the command's name in lower case. Each confirmation starts with this name.
-        names: the arguments that are not confirmed yet.
-        is_own: whether this module created the request, so that the application sees no reply.
+        command: its name is in upper case. A change of node removes the confirmed names.
         is_done: whether all replies have arrived, or the request has failed.
         failure: the error if no node served the request in time.
         refusal: the node's error reply, which is also added to the unread replies.
     """
 
-    kind: bytes
-    names: deque[bytes]
-    is_own: bool = False
+    command: Words
     is_done: bool = False
     failure: Exception | None = None
     refusal: ErrorReply | None = None
 
     @classmethod
     def of(cls, command: Words) -> "SubscriberRequest":
-        return cls(command[0].lower(), deque(command[1:]))
+        return cls([command[0].upper(), *command[1:]])
 
     @property
     def is_subscribe(self) -> bool:
-        return self.kind in _SUBSCRIBE_OF.values()
+        return self.command[0] in SUBSCRIBE_COMMANDS
+
+    @property
+    def is_own(self) -> bool:
+        return isinstance(self.command, OwnCommand)
 
 
 class SubscriberCore(RoutedCore):
@@ -94,7 +85,7 @@ class SubscriberCore(RoutedCore):
             route.settings,
             reply_timeout_us=min(route.settings.reply_timeout_us, MAX_REPLY_TIMEOUT_US),
         )
-        # A subscription may start on the leader, but each later change of node causes a gap.
+        # A subscription may start on the leader, but it leaves only a node that fails.
         route = route._replace(settings=settings, may_move=False)
         super().__init__(route, rng)
         self._timeout_us = timeout_us
@@ -104,9 +95,8 @@ class SubscriberCore(RoutedCore):
         self._resume_at = 0
         self._checked_failures = 0
         self._is_closed = False
-        self._names: dict[bytes, dict[bytes, None]] = {kind: {} for kind in _SUBSCRIBE_OF.values()}
+        self._subscriptions = Subscriptions(self._connections)
         self._unsent: deque[SubscriberRequest] = deque()
-        self._unsent_own: list[SubscriberRequest] = []
         self._sent: deque[SubscriberRequest] = deque()
         self._gap: MessageGap | None = None  # reported when all names are subscribed again
         self._held: list[Any] = []  # the messages that come after that gap
@@ -126,7 +116,7 @@ class SubscriberCore(RoutedCore):
     @property
     def is_receiving(self) -> bool:
         """Whether all confirmed subscriptions are active, as far as this core knows."""
-        return self._number is not None and self._gap is None
+        return self._number is not None and not self._subscriptions.is_moving
 
     @property
     def has_unread(self) -> bool:
@@ -141,8 +131,9 @@ class SubscriberCore(RoutedCore):
     def confirmations(self) -> list[list[Any]]:
         """Returns the confirmations that resubscribing would produce. This is thread-safe."""
         found: list[list[Any]] = []
-        for kinds in ((b"subscribe", b"psubscribe"), (b"ssubscribe",)):
-            names = [(kind, name) for kind in kinds for name in tuple(self._names[kind])]
+        subscribed = self._subscriptions.names
+        for kinds in ((b"SUBSCRIBE", b"PSUBSCRIBE"), (b"SSUBSCRIBE",)):
+            names = [(kind.lower(), name) for kind in kinds for name in tuple(subscribed[kind])]
             found += [[kind, name, count] for count, (kind, name) in enumerate(names, 1)]
         return found
 
@@ -153,17 +144,19 @@ class SubscriberCore(RoutedCore):
         connections, value = self._connections, value_of(reply)
         if connection != self._number:
             connections.received(connection, value, now)
-        elif is_outage(value):
-            connections.request_refused(connection, value, now)
+        elif self._subscriptions.is_refusal(value):
+            self._subscriptions.note_refusal(connection, value, now)
             self._prepare_next_link(value)
+        elif is_message(value) or not self._sent:
+            self._progress_at = now
+            if is_message(value):
+                self._subscriptions.note_message(value)
+            self._add(reply)
+            connections.progressed(connection, now)
+        elif self._handle_reply(reply):
+            connections.received(connection, value, now)
         else:
-            self._progress_at, awaited = now, len(self._sent)
-            self._handle(reply)
-            if len(self._sent) < awaited:
-                connections.received(connection, value, now)
-                connections.node_answered(now)
-            else:
-                connections.progressed(connection, now)
+            connections.progressed(connection, now)
 
     def deadline(self) -> int | None:
         times = [self._connections.deadline(has_work=self._has_work), self._ping_at]
@@ -193,7 +186,7 @@ class SubscriberCore(RoutedCore):
     @property
     def _ping_at(self) -> int | None:
         is_quiet = self._number is not None and not self._sent and self._is_subscribed
-        return self._progress_at + PING_INTERVAL_US if is_quiet else None
+        return self._subscriptions.heartbeat_at if is_quiet else None
 
     def _check_outage(self) -> None:
         error = self._connections.take_denial(self._now)
@@ -211,33 +204,28 @@ class SubscriberCore(RoutedCore):
             self._prepare_next_link(cause.replace("no reply", "the node does not answer"))
 
     def _send(self) -> None:
-        requests, self._unsent_own = self._unsent_own, []
-        while self._unsent and self._gap is None:  # an UNSUBSCRIBE must not overtake its SUBSCRIBE
+        subscriptions = self._subscriptions
+        requests = [SubscriberRequest(each) for each in subscriptions.take_commands()]
+        while self._unsent and not subscriptions.is_moving:
             requests.append(self._unsent.popleft())
         if not requests and (ping_at := self._ping_at) is not None and self._now >= ping_at:
-            requests.append(SubscriberRequest(b"ping", deque(), is_own=True))
+            requests.append(SubscriberRequest(subscriptions.heartbeat()))
         self._sent += requests
         for request in requests:
-            self._connections.send_alone(request, (request.kind.upper(), *request.names), self._now)
+            self._connections.send_alone(request, tuple(request.command), self._now)
 
     @property
     def _is_subscribed(self) -> bool:
-        return any(self._names.values())
+        return self._subscriptions.is_subscribed
 
     def _prepare_next_link(self, cause: object) -> None:
         self._number = None
+        self._subscriptions.leave_node()
         self._unsent.extendleft(each for each in reversed(self._sent) if not each.is_own)
         self._sent.clear()
-        self._unsent_own = []
-        for kind, subscribed in self._names.items():
-            names = list(subscribed)
-            self._unsent_own += [
-                SubscriberRequest(kind, deque(names[at : at + MAX_NAMES_PER_REQUEST]), is_own=True)
-                for at in range(0, len(names), MAX_NAMES_PER_REQUEST)
-            ]
         self._unread_bytes -= sum(map(_size, self._held))
         self._held.clear()
-        if self._unsent_own and self._gap is None:
+        if self._subscriptions.has_gap and self._gap is None:
             self._gap = MessageGap(f"the connection to a node was replaced: {cause}")
 
     def _report(self, error: Exception) -> None:
@@ -255,54 +243,30 @@ class SubscriberCore(RoutedCore):
 
     # ------------------------------------------------------------------ replies
 
-    def _handle(self, reply: Any) -> None:
-        if _is_message(reply) or not self._sent:
-            self._add(reply)
-            return
-        request = self._sent[0]
-        if isinstance(value := value_of(reply), ErrorReply):
-            self._refuse(request, reply)
-        else:
-            request.is_done = request.kind == b"ping" or self._confirm(request, value[1])
-            if not request.is_own:
-                self._add(reply)
+    def _handle_reply(self, reply: Any) -> bool:
+        """Returns whether the reply completes the oldest request."""
+        request, value, subscriptions = self._sent[0], value_of(reply), self._subscriptions
+        request.refusal = value if isinstance(value, ErrorReply) else None
+        request.is_done = subscriptions.note_reply(request.command, value, self._now)
+        if not request.is_own:
+            self._add(without_position(reply))
+        elif request.refusal and request.is_subscribe and len(request.command) == 2:
+            self._add(reply)  # that subscription has ended
+        if not request.is_own or (subscriptions.is_subscribed and not subscriptions.is_moving):
+            self._progress_at = self._now
         if request.is_done:
             self._sent.popleft()
-        if self._gap is not None and not self._sent and not self._unsent_own:
+        if self._gap is not None and not subscriptions.is_moving:
             self._unread += [self._gap, *self._held]
             self._gap, self._held = None, []
-
-    def _confirm(self, request: SubscriberRequest, name: bytes) -> bool:
-        """Records one confirmation; returns whether it completes the request."""
-        names = self._names[_SUBSCRIBE_OF.get(request.kind, request.kind)]
-        if request.is_subscribe:
-            names[name] = None
-        else:
-            names.pop(name, None)
-        if not request.names:  # without names, the request ends all subscriptions of its kind
-            return not names
-        request.names.popleft()
-        return not request.names
-
-    def _refuse(self, request: SubscriberRequest, error: object) -> None:
-        request.is_done, request.refusal = True, value_of(error)
-        if not request.is_own:
-            self._add(error)
-        elif len(request.names) > 1:  # the user may have lost access to only one of the names
-            self._unsent_own += [
-                SubscriberRequest(request.kind, deque([name]), is_own=True)
-                for name in request.names
-            ]
-        elif request.names:
-            del self._names[request.kind][request.names[0]]
-            self._add(error)
+        return request.is_done
 
     def _add(self, item: object) -> None:
         size = _size(item)
         if self._unread_bytes and self._unread_bytes + size > MAX_UNREAD_BYTES:
             self._drop_unread()
         self._unread_bytes += size
-        is_held = self._gap is not None and _is_message(item)
+        is_held = self._gap is not None and is_message(value_of(item))
         (self._held if is_held else self._unread).append(item)
 
     def _drop_unread(self) -> None:
@@ -321,16 +285,5 @@ def _size(item: object) -> int:
     return _BYTES_PER_ITEM + sum(len(part) for part in parts if isinstance(part, bytes))
 
 
-def _is_message(item: object) -> bool:
-    return isinstance(value := value_of(item), list) and value[0] in _MESSAGES
-
-
 def _is_reply(item: object) -> bool:
-    return not isinstance(item, MessageGap) and not _is_message(item)
-
-
-def is_outage(reply: object) -> bool:
-    """Whether an error is about the node, so that another node may accept the request."""
-    return isinstance(reply, ErrorReply) and (
-        is_busy(reply) or meaning_of(reply.code) is not Meaning.INVALID
-    )
+    return not isinstance(item, MessageGap) and not is_message(value_of(item))
