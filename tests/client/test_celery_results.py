@@ -13,6 +13,7 @@ import celery
 import pytest
 import redis
 from tests.integration.job_workers import awaiting_results
+from tests.proxy.libraries.cuttable_link import CuttableLink
 from tests.support.eventually import HANG_S, eventually
 
 from quorate.celery import backend, subscription
@@ -64,9 +65,18 @@ def calls(store, command):
 
 def states_of_new_task(app):
     """Sends a task, stores two states at once, and returns all that `on_message` gets."""
-    result, seen = app.send_task("work"), []
+    result = app.send_task("work")
+    report_progress(app, result)
+    return states_until_done(app, result)
+
+
+def report_progress(app, result):
     for step in (1, 2):
         app.backend.store_result(result.id, step, "PROGRESS")
+
+
+def states_until_done(app, result):
+    seen = []
 
     def finish(state):
         seen.append(state["result"])
@@ -201,14 +211,18 @@ def test_forked_child_has_its_own_ids_and_gets_an_inherited_result(app):
     assert inherited.get(HANG_S) == 7
 
 
-def test_result_from_a_gap_is_fetched(app, store, key):
-    def store_in_a_gap():
-        if not store.exists(app.backend.get_key_for_task(key)):
-            done = {"task_id": key, "status": "SUCCESS", "result": 7}
-            store.set(app.backend.get_key_for_task(key), app.backend.encode(done))  # unpublished
-            store.client_kill_filter(_type="pubsub")
-
-    assert app.AsyncResult(key).get(HANG_S, on_interval=store_in_a_gap, interval=0.01) == 7
+@pytest.mark.long
+@pytest.mark.parametrize(("other_mib", "states"), [(0, [1, 2, 7]), (33, [2, 7])])
+def test_states_from_a_move_are_resumed_or_else_fetched(one_node, app, store, other_mib, states):
+    """A node keeps 32 MiB of messages."""
+    with CuttableLink(one_node.address(1)) as link, application(link.address) as caller:
+        result = caller.send_task("work")
+        link.cut()
+        report_progress(app, result)
+        for _ in range(other_mib):
+            store.publish("other", bytes(2**20))
+        link.restore()
+        assert states_until_done(app, result) == states
 
 
 def test_result_that_overflows_the_inbox_is_fetched(app, monkeypatch):
