@@ -330,6 +330,8 @@ QUEUES = {
     queue_plants.waiter_misses_a_push: "a worker sleeps while",
     queue_plants.subscription_outlasts_a_snapshot: "a gap",
     queue_plants.message_delivered_again_after_a_replay: "was delivered again",
+    queue_plants.resuming_skips_a_message: "has a gap",
+    queue_plants.resuming_repeats_a_message: "was delivered again",
     queue_plants.reads_are_not_tracked: "a cache is stale",
     queue_plants.follower_answers_before_it_invalidates: "misses its own write",
     queue_plants.reply_leaves_before_the_invalidations_of_a_pool: "misses its own write",

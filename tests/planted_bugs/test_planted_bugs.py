@@ -47,6 +47,8 @@ LONG = {
     "collections/pop_leaves_an_element",
     "scripts/script_is_not_undone",
     "queues/message_delivered_again_after_a_replay",
+    "queues/resuming_skips_a_message",
+    "queues/resuming_repeats_a_message",
     "coordination/token_is_only_the_date",
     "coordination/lease_ends_early",
     "coordination/feed_lacks_expiries",

@@ -140,7 +140,8 @@ def test_random_runs_with_queues_pass(batch):
     options = partial(draw_options, seconds=4, tempo=3, upgrade=False, queues=True)
     events = ("jobs popped", "pops abandoned", "messages received", "entries acknowledged")
     events += ("jobs popped in sessions", "cached values checked", "own writes checked")
-    batch.check(options, per_run=once_each("queues", *events))
+    counts = batch.check(options, per_run=once_each("queues", *events, "subscribers resumed"))
+    assert counts["queues: subscribers resumed"] > counts["queues: gaps reported"]
 
 
 def test_last_jobs_are_written_through_members():

@@ -260,6 +260,7 @@ RATES_FOR_EXPIRY = (999, 1000, 1001)
 """The clock rates of runs in which keys and leases have to expire on time."""
 _COORDINATION_SESSIONS = 8
 """The extra sessions for `--coordination`: one for each Clerk that writes."""
+_KEPT_MESSAGE_BYTES = (1_000, 10_000, *[NodeLimits().kept_message_bytes] * 3)
 _LAG_ELECTION_TIMEOUTS = 4
 """The lag limit in runs with lagging followers. It is short enough to be reached within a run."""
 
@@ -285,6 +286,7 @@ def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSetti
     # These use separate generators, so that they do not affect the other draws.
     spare_delay_us = random.Random(f"spares of {options.seed}").choice((0, 0, 2_000, 10_000))
     sending_factor = random.Random(f"sending factor of {options.seed}").choice((1, 1, 3, 8))
+    kept_bytes = random.Random(f"kept messages of {options.seed}").choice(_KEPT_MESSAGE_BYTES)
     # A small session table gets a short protection time. Otherwise a Clerk could wait for a session
     # until after the healing timeout.
     client_sessions, protected_ms = rng.choice(((2, 200), (10_000, 60_000)))
@@ -314,6 +316,7 @@ def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSetti
             limits=NodeLimits(
                 command_timeout_us=rng.choice((300_000, 1_000_000, 3_000_000)),
                 own_window=rng.choice((4, 32_768)),
+                kept_message_bytes=kept_bytes,
             ),
             sessions=SessionLimits(
                 window=rng.choice((8, 1_024)),

@@ -54,6 +54,24 @@ def message_delivered_again_after_a_replay(patches):
     patches.setattr(Broker, "_changed", deliver_replayed)
 
 
+def _miscount_resumed_messages(patches, error):
+    """The node misreads how many messages a subscriber has received since its position."""
+    follow = Broker.follow
+
+    def miscounting(self, connection, start):
+        follow(self, connection, start and (*start[:2], max(0, start[2] + error)))
+
+    patches.setattr(Broker, "follow", miscounting)
+
+
+def resuming_skips_a_message(patches):
+    _miscount_resumed_messages(patches, 1)
+
+
+def resuming_repeats_a_message(patches):
+    _miscount_resumed_messages(patches, -1)
+
+
 def follower_answers_before_it_invalidates(patches):
     patches.setattr(UnappliedWrites, "screen", lambda _, reports: reports)
 

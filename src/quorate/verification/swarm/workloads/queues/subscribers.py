@@ -9,6 +9,7 @@ from itertools import takewhile
 
 from quorate.client.core.engine.route import KnownCluster
 from quorate.client.core.pipelines.subscriber import MessageGap, SubscriberCore, SubscriberRequest
+from quorate.node.limits import NodeLimits
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
 from quorate.simulator.checks.history import NEVER
@@ -124,6 +125,18 @@ class _MovingSubscriber(Subscriber):
         self._linked_at = self._links.dialed_at
         return topics
 
+    def _note_gap(self) -> list[str]:
+        """Fails if every node has all messages. Returns the topics that were confirmed."""
+        topics, cluster = self._count_move("gaps reported"), self._run.cluster
+        may_lack_messages = (
+            cluster.settings.node.limits.kept_message_bytes < NodeLimits().kept_message_bytes
+            or self._run.options.upgrade
+            or any(server.happened["states restored"] for server in cluster.servers.values())
+        )
+        if topics and not may_lack_messages:
+            raise HistoryError(f"a subscriber to {topics} was not resumed, without a reason")
+        return topics
+
     def _receive(self, reply: object) -> None:
         if self._links.dialed_at > self._linked_at:
             self._count_move("subscribers resumed")
@@ -154,7 +167,7 @@ class SessionSubscriber(_MovingSubscriber):
     def _read(self) -> None:
         while self._driver is not None and self._driver.core.has_unread:
             if isinstance(reply := self._driver.core.take(), MessageGap):
-                for topic in self._count_move("gaps reported"):
+                for topic in self._note_gap():
                     self.subscriptions[topic] = self._history.subscribe(topic, self._linked_at)
                     self.subscriptions[topic].confirmed = self._run.now
             else:
@@ -190,5 +203,5 @@ class ProxiedSubscriber(_MovingSubscriber):
             for reply in served:
                 self._receive(reply)
             if socket.is_closed or served != replies:
-                self._count_move("gaps reported")
+                self._note_gap()
                 self.close()
