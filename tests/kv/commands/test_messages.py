@@ -6,7 +6,8 @@ from hypothesis import strategies as st
 from tests.kv.server import Server
 
 from quorate.kv.acl.user_changes import SetUser
-from quorate.kv.data.events.records import Published, SubscribersCounted
+from quorate.kv.data.events.records import MessagesMarked, Published, SubscribersCounted
+from quorate.kv.data.events.subscribers import KEPT_MESSAGE_BYTES
 from quorate.kv.formats.section import KeyspaceHash
 from quorate.kv.formats.subscriptions import CountSubscribers, DropSubscribers
 from quorate.kv.glob import glob_matches
@@ -114,6 +115,22 @@ def test_snapshot_has_the_table_as_of_its_beginning(server):
     count(restored, 2, {b"c7": 0, b"cnew": 1})
     assert restored.machine.digest() == server.machine.digest()
     assert restored.write("PUBLISH", "17", "m") == 3
+
+
+def test_messages_become_events_only_for_a_while_after_the_last_subscriber(server):
+    def publish(times):
+        for _ in range(times):
+            assert server.write("PUBLISH", "a", bytes(KEPT_MESSAGE_BYTES // 32)) == 0
+        return taken(server, Published)
+
+    assert not publish(1)
+    count(server, 1, {b"ca": 1})
+    count(server, 1, {b"ca": 0})
+    kept = publish(33)
+    assert len(kept) == 32
+    count(server, 1, {b"ca": 1})
+    [mark] = taken(server, MessagesMarked)
+    assert kept[-1].position < mark.last_omitted < mark.position
 
 
 def test_messages_are_undone_with_their_script(server):

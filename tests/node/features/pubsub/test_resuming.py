@@ -126,7 +126,7 @@ def test_only_a_recent_position_of_this_log_can_be_resumed():
     assert has_gap(cluster, server, old, NEWS)
     assert not has_gap(cluster, server, recent, NEWS)
     assert has_gap(cluster, server, b"another" + recent, NEWS)
-    assert has_gap(cluster, server, recent + b"0", NEWS)
+    assert has_gap(cluster, server, recent + b"0" * 12, NEWS)
     assert has_gap(cluster, server, recent, NEWS, count=1)
 
 

@@ -192,7 +192,7 @@ class Broker(NodePart):
     @property
     def _position(self) -> bytes:
         """The running action's position. It names the cluster, as a restore repeats indexes."""
-        return b"%b:%d" % (self._identity, self._delivery.position)
+        return b"%b:%a" % (self._identity, self._delivery.position)  # mypyc's %d leaks from 2**62
 
     def forget(self, connection: Connection, _now: int) -> None:
         """Ends a connection's subscriptions now. The replicated counts are updated later."""

@@ -5,6 +5,7 @@ applied the new subscriber counts, and the connection waits until then. In RESP2
 client may send few other commands, because it could not distinguish most replies from messages.
 """
 
+import re
 from typing import Final
 
 from quorate.kv.data.events.subscribers import CHANNEL, PATTERN, SHARD_CHANNEL
@@ -36,6 +37,7 @@ SUBSCRIPTIONS = NodeFamily(
 RESUMING = NodeFamily("quorate", Trait.NO_RULE, Trait.NOT_IN_TRANSACTION)
 
 _NO_REPLY: Final = Immediate(b"")
+_match_position: Final = re.compile(rb"(\w{0,64}):(\d{1,30})").fullmatch
 
 
 def _define(syntax: str, summary: str, kind: bytes, *, joins: bool) -> None:
@@ -102,9 +104,10 @@ def _change(context: NodeContext, kind: bytes, *, joins: bool) -> CommandResult:
 def follow(context: NodeContext) -> Reply:
     arguments, start = context.arguments[1:], None
     if len(arguments) == 2:
-        identity, _, number = arguments[0].rpartition(b":")
-        at = parse_number(number, "the position", least=0)
-        start = identity, at, parse_number(arguments[1], "the count", least=0)
+        match = _match_position(arguments[0])
+        if match is None:
+            raise RefusedError("invalid position")
+        start = match[1], int(match[2]), parse_number(arguments[1], "the count", least=0)
     elif arguments:
         raise RefusedError("wrong number of arguments for 'quorate.follow' command")
     context.part(Broker).follow(context.connection, start)
