@@ -160,6 +160,7 @@ NAMES = (
     Name("prefork-timer-shutdown", used_by="celery.concurrency.prefork", since=(5, 6, 1)),
     Name("_flush_writer(proc, writer)", f"{_CHILDREN}:AsynPool"),
     Name("outbound_buffer", used_by=_CHILDREN),
+    Name("on_poll_start", used_by=_CHILDREN),
     Name("_active_writers", used_by=_CHILDREN),
     Name("_cache", used_by=_CHILDREN),
     Name("_write_to", used_by=_CHILDREN),

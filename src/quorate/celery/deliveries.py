@@ -187,22 +187,28 @@ class Deliveries(kombu_redis.QoS):
 
     # ------------------------------------------------------------------ running
 
-    def start(self, request: Any, is_unsent: Callable[[], bool]) -> bool:
-        """Returns whether a task may start. Without `acks_late`, it then never starts again.
+    def start(self, starts: dict[Any, Callable[[], bool]]) -> list[Any]:
+        """Returns the requests that must not start. The others start only once, unless `acks_late`.
 
         Args:
-            is_unsent: whether the task certainly has not started yet, and may return to its queue.
+            starts: for each request, whether it certainly has not started yet, and may be requeued.
         """
+        due_s = self.start_keeper().first_due_s
+        tags = [each.message.delivery_tag for each in starts if _starts_once(each)]
+        tags = [tag for tag in tags if tag not in self._popped_tags]
+        marks = self.unacked.mark_started(tags, _STARTED, due_s=due_s) if tags else {}
+        return [each for each in starts if not self._start(each, starts[each], marks, due_s)]
+
+    def _start(
+        self, request: Any, is_unsent: Callable[[], bool], marks: dict[str, Any], due_s: float
+    ) -> bool:
         message, keeper = request.message, self.start_keeper()
-        if request.task.acks_late or request.acknowledged:
+        if not _starts_once(request):
             return not self.is_redelivered(message)
-        tag, due_s = message.delivery_tag, keeper.first_due_s
-        is_marked = None
-        if tag not in self._popped_tags:
-            try:
-                is_marked = self.unacked.mark_started(tag, tag + _STARTED, due_s=due_s)
-            except redis.ResponseError as error:
-                log.warning("a worker crash would lose task %s silently: %s", request.id, error)
+        tag = message.delivery_tag
+        if isinstance(is_marked := marks.get(tag), Exception):
+            log.warning("a worker crash would lose task %s silently: %s", request.id, is_marked)
+            is_marked = None
         if is_marked:
             keeper.hold(tag + _STARTED, due_s=due_s)
             self._running.add(tag + _STARTED)
@@ -305,6 +311,10 @@ class Deliveries(kombu_redis.QoS):
         self._unrecorded.pop(tag, None)
         if tag in self._delivered:
             virtual.QoS.ack(self, tag)
+
+
+def _starts_once(request: Any) -> bool:
+    return not (request.task.acks_late or request.acknowledged)
 
 
 def _record_of(message: Any) -> bytes:

@@ -26,6 +26,7 @@ import weakref
 from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
+from itertools import groupby
 from typing import Any, NoReturn
 
 from billiard.einfo import ExceptionInfo
@@ -86,7 +87,7 @@ def _finish(request: Any, *, is_cut_short: bool = False, may_wait: bool = True) 
 
 def _start(request: Any, *, is_unsent: Callable[[], bool]) -> bool:
     """Returns whether a task may start, and otherwise drops it."""
-    if (deliveries := _deliveries_of(request)) and not deliveries.start(request, is_unsent):
+    if (deliveries := _deliveries_of(request)) and deliveries.start({request: is_unsent}):
         _drop(request)
         return False
     return True
@@ -237,22 +238,52 @@ class _LocalRun(_Run):
             _finish(self._request)
 
 
-def _drop_unsent_jobs(worker: Any) -> None:
-    """Runs before each poll of the event loop, after which the pool may send its waiting jobs."""
-    unsent = worker.pool._pool.outbound_buffer  # noqa: SLF001
-    while gone := [
-        job for job in unsent if hasattr(job, "request") and _is_redelivered(job.request)
-    ]:
-        for job in gone:
-            _drop(job.request)
-            unsent.remove(job)
-            job.discard()
-            worker.controller.semaphore.release()  # this may add the next job
+class _UnsentJobs:
+    """Holds the prefork pool's new jobs until the next poll, so that one write marks them all."""
+
+    def __init__(self, worker: Any) -> None:
+        self._worker, self._children = worker, worker.pool._pool  # noqa: SLF001
+        self._held: list[tuple[Any, Callable[[], bool]]] = []
+
+    def hold(self, job: Any, request: Any, is_unsent: Callable[[], bool]) -> None:
+        job.request = request
+        self._children.outbound_buffer.remove(job)
+        self._held.append((job, is_unsent))
+        self._worker.hub.on_tick.add(self._before_poll)
+
+    def _before_poll(self) -> None:
+        unsent = self._children.outbound_buffer  # a job waits there while a child restarts
+        for job in [job for job in unsent if hasattr(job, "request")]:
+            if _is_redelivered(job.request):
+                unsent.remove(job)
+                self._drop(job)
+        while self._held:
+            self._release()
+            self._children.on_poll_start()  # the loop may have called it already
+
+    def _release(self) -> None:
+        known = self._children._cache.values()  # noqa: SLF001 - a restart discards unsent jobs
+        held, self._held = [each for each in self._held if each[0] in known], []
+        for deliveries, group in groupby(held, lambda each: _deliveries_of(each[0].request)):
+            jobs = dict(group)
+            starts = {job.request: is_unsent for job, is_unsent in jobs.items()}
+            refused = deliveries.start(starts) if deliveries else []
+            for job in jobs:
+                if job.request in refused:
+                    self._drop(job)
+                else:
+                    self._children.outbound_buffer.append(job)
+
+    def _drop(self, job: Any) -> None:
+        _drop(job.request)
+        job.discard()
+        self._worker.controller.semaphore.release()  # this may add the next job
 
 
 def _correct_pool(worker: Any) -> None:
     pool = worker.pool
-    celery_apply, on_tick = pool.on_apply, partial(_drop_unsent_jobs, worker)
+    celery_apply = pool.on_apply
+    unsent = _UnsentJobs(worker) if worker.hub and isinstance(pool, prefork.TaskPool) else None
     is_local = pool.is_green or isinstance(pool, solo.TaskPool | thread.TaskPool)
 
     def apply(target: Any, *arguments: Any, **options: Any) -> Any:
@@ -270,16 +301,15 @@ def _correct_pool(worker: Any) -> None:
             options["accept_callback"], options["callback"] = local.on_start, local.on_exit
             options["timeout_callback"] = local.on_timeout
         elif isinstance(pool, prefork.TaskPool):  # it reports a time limit as an error too
-            if not _start(request, is_unsent=is_unsent):  # a child would not wait for the mark
+            if not (unsent or _start(request, is_unsent=is_unsent)):
                 _skip(worker, request)
                 return None
             run = _Run(request, handlers)
             options["callback"], options["error_callback"] = run.on_outcome, run.on_error
         result = celery_apply(target, *arguments, **options)
         _on_way_to_pool.set(None)
-        if worker.hub is not None and isinstance(result, ApplyResult):
-            result.request = request
-            worker.hub.on_tick.add(on_tick)
+        if unsent and isinstance(result, ApplyResult):
+            unsent.hold(result, request, is_unsent)  # a child would not wait for the mark
         return result
 
     pool.on_apply = apply

@@ -304,13 +304,14 @@ class UnackedMessages:
         except redis.ResponseError as error:
             self.set_aside("", f"a task that cannot be requeued ({error})", record)
 
-    def mark_started(self, tag: str, started_tag: str, *, due_s: float) -> bool:
-        """Reroutes a taken message to its lost queue. Returns False if its record is gone.
+    def mark_started(self, tags: Sequence[str], suffix: str, *, due_s: float) -> dict[str, Any]:
+        """Reroutes messages to their lost queues. Each gets 1, or 0 if it is gone, or an error.
 
-        The tag changes, so that a consumer that has already read the record cannot redeliver it.
+        A tag gets the suffix, so that a consumer that has read the record cannot redeliver it.
         """
-        script = self._script(_REROUTE, (), tag, started_tag, due_s, len('"]'), self._started_end)
-        return bool(self._send([script])[0])
+        rerouting = (due_s, len('"]'), self._started_end)
+        scripts = [self._script(_REROUTE, (), tag, tag + suffix, *rerouting) for tag in tags]
+        return dict(zip(tags, self._send(scripts, raises=False), strict=True))
 
     def unmark_started(self, tag: str, started_tag: str, *, due_s: float) -> None:
         cut = len(self._started_end)
@@ -480,13 +481,15 @@ class UnackedMessages:
         replies: list[Any] = pipeline.execute(raise_on_error=False)
         return replies
 
-    def _send(self, commands: list[_Command], *, is_transaction: bool = False) -> list[Any]:
+    def _send(
+        self, commands: list[_Command], *, is_transaction: bool = False, raises: bool = True
+    ) -> list[Any]:
         """Returns the replies to a pipeline that is safe to repeat, or raises its first error."""
         while True:
             with suppress(ReplyLostError, SessionExpiredError):
                 replies = self._send_once(commands, is_transaction=is_transaction)
                 break
         for reply in replies:
-            if isinstance(reply, Exception):
+            if raises and isinstance(reply, Exception):
                 raise reply
         return replies
