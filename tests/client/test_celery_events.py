@@ -51,26 +51,24 @@ def test_events_arrive_in_order_before_the_worker_exits(start_cluster, tmp_path,
 
 def test_monitor_gets_the_events_from_a_move(one_node):
     """Remote control commands are broadcast in the same way."""
-    steps = []
 
     def connect(address):
         app = celery.Celery(broker=f"redis://{address}/3", set_as_current=False)
         app.conf.broker_transport = "quorate.celery:Transport"
         return stack.enter_context(app).events, stack.enter_context(app.connection_for_read())
 
-    def send_during_a_move(*_, **__):
+    with CuttableLink(one_node.address(1)) as link, contextlib.ExitStack() as stack:
+        events, broker = connect(one_node.servers[0])
+        dispatcher, steps = events.Dispatcher(broker), []
+        events, broker = connect(link.address)
+        monitor = events.Receiver(broker, {"progress": lambda event: steps.append(event["step"])})
+        connection, *_ = stack.enter_context(monitor.consumer_context(wakeup=False))
         with contextlib.suppress(TimeoutError):
-            broker.drain_events(timeout=0)  # kombu subscribes only now
+            connection.drain_events(timeout=0.01)  # kombu subscribes only now
         link.cut()
         for step in range(3):
             dispatcher.send("progress", step=step)
         link.restore()
-
-    with CuttableLink(one_node.address(1)) as link, contextlib.ExitStack() as stack:
-        events, broker = connect(one_node.servers[0])
-        dispatcher = events.Dispatcher(broker)
-        events, broker = connect(link.address)
-        monitor = events.Receiver(broker, {"progress": lambda event: steps.append(event["step"])})
-        monitor.on_consume_ready = send_during_a_move
-        monitor.capture(limit=3, timeout=HANG_S, wakeup=False)
+        while len(steps) < 3:
+            connection.drain_events(timeout=HANG_S)
     assert steps == [0, 1, 2]

@@ -94,7 +94,7 @@ class _Channel:
     def __init__(self) -> None:
         self.inboxes: set[Inbox] = set()
         self.is_active = False
-        """Whether a node has confirmed the subscription since the last gap."""
+        """Whether a node has confirmed the subscription since the last gap. A move keeps it."""
 
     def note_gap(self, name: bytes) -> None:
         self.is_active = False
@@ -159,7 +159,7 @@ class Subscription:
             for channel in channels.values():
                 channel.inboxes.add(inbox)
             self._has_listened = True
-        if self._subscriber.is_receiving and all(each.is_active for each in channels.values()):
+        if all(each.is_active for each in channels.values()):
             return True
         if name_of is None or self._spares or self._is_adding_spares:
             self._subscribe(channels)

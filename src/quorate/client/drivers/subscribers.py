@@ -75,10 +75,6 @@ class SubscriberThread:
         """Whether the subscriber counts as closed only because of a fork."""
         return self._process != os.getpid() and not self._is_closed
 
-    @property
-    def is_receiving(self) -> bool:
-        return self._core.is_receiving
-
     def submit(self, words: Words, patience_s: float | None = None) -> SubscriberRequest:
         """Sends a command. For a subscribe command, blocks until it is confirmed or has failed.
 
