@@ -13,6 +13,7 @@ from tests.proxy.test_libraries import (
     dramatiq,
     store_result,
 )
+from tests.proxy.test_subscribers import forgetful_rig, publish_unseen
 from tests.proxy.test_undelivered import JOB, miss_reply
 
 from quorate.wire.resp_client import encode_command
@@ -197,12 +198,14 @@ def test_pop_that_looks_like_sidekiqs_outlasts_an_outage():
     [(False, "orders.pidbox"), (True, "app-celeryev"), (False, "/0.celeryev/*")],
 )
 def test_subscriber_that_is_no_worker_is_told_of_a_gap(has_worker, channel):
-    rig = beside_a_celery_worker() if has_worker else Rig()
+    rig = forgetful_rig()
+    if has_worker:
+        rig.connect().call('BRPOP q "q\\x06\\x163" 0.01')
     client = rig.connect()
     client.call(f"PSUBSCRIBE {channel}")
-    rig.crash()
-    rig.run(1)
-    assert client.is_closed
+    publish_unseen(rig, channel, 10)
+    rig.until(lambda: client.is_closed)
+    assert client.take() == b""
 
 
 # ---------------------------------------------------------------------- resends

@@ -263,10 +263,12 @@ def test_unconfirmed_subscription_waits(outage, command, is_in_flight):
     assert [reply[-1] for reply in client.replies(1)] == [b"after"]
 
 
-def test_subscriber_with_a_confirmed_and_an_unconfirmed_subscription_is_told_of_the_gap(outage):
+def test_subscriber_with_a_confirmed_and_an_unconfirmed_subscription_gets_both(outage):
     rig = Rig(2)
     client = rig.connect()
     client.call("SUBSCRIBE a")
     outage(rig)
     client.begin("SUBSCRIBE b")
-    assert (client.replies(1), client.is_closed) == ([], True)
+    rig.run(10)
+    rig.restart()
+    assert client.replies(1) == [[b"subscribe", b"b", 2]]

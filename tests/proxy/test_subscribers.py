@@ -8,10 +8,13 @@ from quorate.node.limits import NodeLimits
 from quorate.proxy.core.links import MAX_MOVES
 from quorate.simulator.cluster import SimulatedCluster
 from quorate.simulator.settings import HEALTHY
+from quorate.wire.resp_client import encode_command
 
-FORGETFUL = msgspec.structs.replace(
-    HEALTHY, node=msgspec.structs.replace(HEALTHY.node, limits=NodeLimits(kept_message_bytes=1_000))
-)
+
+def forgetful_rig():
+    """Its only node keeps fewer than ten messages."""
+    node = msgspec.structs.replace(HEALTHY.node, limits=NodeLimits(kept_message_bytes=1_000))
+    return Rig(cluster=SimulatedCluster(1, settings=msgspec.structs.replace(HEALTHY, node=node)))
 
 
 def publish_unseen(rig, channel, count):
@@ -60,15 +63,27 @@ def test_health_checks_and_changes_survive_an_outage(protocol, pong):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_harmless", [False, True])
-def test_gap_closes_the_subscriber_unless_that_does_more_harm(is_harmless):
-    rig = Rig(cluster=SimulatedCluster(1, settings=FORGETFUL))
-    client, channel = rig.connect(), "/0.celery.pidbox" if is_harmless else "c"
-    client.call(f'BRPOP q "q\\x06\\x163" 0.01; PSUBSCRIBE {channel}')
-    publish_unseen(rig, channel, 10)
+def test_gap_does_not_close_a_celery_worker():
+    rig = forgetful_rig()
+    worker = rig.connect()
+    worker.call('BRPOP q "q\\x06\\x163" 0.01; PSUBSCRIBE /0.celery.pidbox')
+    publish_unseen(rig, "/0.celery.pidbox", 10)
     rig.run(3)
-    assert (client.take(), client.is_closed) == (b"", not is_harmless)
-    assert rig.connect().call(f"PUBLISH {channel} later") == [is_harmless]
+    rig.connect().call("PUBLISH /0.celery.pidbox later")
+    assert [each[-1] for each in worker.replies(1)] == [b"later"]
+
+
+@pytest.mark.long
+def test_partly_confirmed_command_is_completed():
+    rig, names = Rig(), [b"%d" % number for number in range(5_000)]
+    client = rig.connect()
+    client.write(encode_command(b"SUBSCRIBE", *names))
+    first = client.replies(1)
+    assert len(first) < len(names)
+    publish_unseen(rig, "0", 1)
+    replies = first + client.replies(len(names) + 1 - len(first))
+    replies.remove([b"message", b"0", b"0"])
+    assert replies == [[b"subscribe", name, int(name) + 1] for name in names]
 
 
 @pytest.mark.long

@@ -1,5 +1,6 @@
 """Blocking commands and subscriptions of `core.pipelines`, with real nodes in virtual time."""
 
+import msgspec
 import pytest
 from tests.client.pipelines.memory_driver import SETTINGS, Driver, crash_all, started
 from tests.node.memory_cluster import SECOND
@@ -261,6 +262,19 @@ def test_gap_is_reported_if_no_node_has_the_messages():
     subscriber.link.close()
     publisher.call("PUBLISH a kept")
     assert subscriber.receive(1) == [[b"message", b"a", b"kept"]]
+
+
+@pytest.mark.long
+def test_subscriber_resumes_on_a_follower_if_the_leader_lacks_the_messages():
+    cluster = started(limits=NodeLimits(kept_message_bytes=1_000))
+    follower = next(each for each in cluster.up if each is not cluster.leader)
+    cluster.node_settings = msgspec.structs.replace(cluster.node_settings, limits=NodeLimits())
+    cluster.crash(follower)
+    cluster.restart(follower)
+    subscriber = subscribed(cluster, follows_leader=True)
+    subscriber.link.close()
+    Driver(cluster, seed=1).call(*["PUBLISH a missed"] * 10)
+    assert subscriber.receive(10) == [[b"message", b"a", b"missed"]] * 10
 
 
 @pytest.mark.long

@@ -91,6 +91,8 @@ def test_worker_keeps_its_tasks_when_the_node_of_its_subscriptions_fails(testbed
     testbed.enqueue_job()
     eventually(lambda: testbed.store.hlen("unacked") == 2, "the second task is prefetched")
     testbed.link.cut()
+    for _ in range(33):  # more than a node keeps, so the subscriptions cannot resume
+        testbed.store.publish("other", bytes(2**20))
     subscriptions = testbed.link.requests.count(b"SUBSCRIBE")
     testbed.link.restore()
     eventually(lambda: testbed.link.requests.count(b"SUBSCRIBE") > subscriptions, "it subscribes")
