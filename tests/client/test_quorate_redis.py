@@ -18,6 +18,7 @@ import pytest
 import redis
 from redis.connection import _RESP2Parser
 from tests.integration.lossy_proxy import losing_reply
+from tests.proxy.libraries.cuttable_link import CuttableLink
 from tests.support.event_loops import on_both_loops
 from tests.support.eventually import HANG_S, eventually
 from tests.support.steady import real_timeouts
@@ -448,6 +449,24 @@ async def test_pubsub_is_that_of_redis_py(url, make, key, protocol):
     assert not pubsub.subscribed
     await done(getattr(pubsub, "aclose", pubsub.close)())
     assert await done(client.ping()) is True
+
+
+@pytest.mark.long
+async def test_subscription_outlasts_the_retry_timeout(one_node, url, make, key, caplog):
+    """The outage's error made redis-py disconnect, so the subscription could not resume."""
+    with CuttableLink(one_node.address(1)) as link:
+        pubsub = make(f"redis://{link.address}", retry_timeout=1).pubsub()
+        await done(pubsub.subscribe(key))
+        await done(pubsub.get_message(timeout=HANG_S))
+        link.cut()
+        while "waits for the end of an outage" not in caplog.text:
+            assert await done(pubsub.get_message(timeout=HANG_S)) is None
+        await done(make(url).publish(key, "missed"))
+        link.restore()
+        while (message := await done(pubsub.get_message(timeout=HANG_S))) is None:
+            pass
+        assert message["data"] == b"missed"
+        await done(getattr(pubsub, "aclose", pubsub.close)())
 
 
 async def test_subscriptions_return_after_a_failed_attempt(url, make):

@@ -16,7 +16,7 @@ from redis._parsers.encoders import Encoder
 
 from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.route import KnownCluster, Profile, Route
-from quorate.client.core.errors import ClerkError, TlsError
+from quorate.client.core.errors import ClerkError, NotExecutedError, TlsError
 from quorate.client.core.pipelines.caller import LinkDriver, RedisCaller, SharedLinks
 from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.link import CommandLink
@@ -217,6 +217,9 @@ class OnceConnection(Generic[LinkDriver]):
         """
         subscriptions = self._subscriptions
         if item is None or subscriptions is None:
+            return
+        if type(item) is NotExecutedError:  # redis-py would disconnect, and so lose the position
+            log.warning("a subscription waits for the end of an outage: %s", item)
             return
         if not isinstance(item, MessageGap):
             self._replies.append(item)
