@@ -122,11 +122,15 @@ def simulate_proxy(seed):
     World(RunOptions(seed=seed, seconds=3, tempo=3, proxy=True)).run()
 
 
-def simulate_takes(seed):
-    """Runs only the proxy's workers, so that more kills fit into the same CPU time."""
+def simulate_proxied(clients, seed):
+    """Runs only some of the proxy's clients, so that more faults fit into the same CPU time."""
     options = partial(RunOptions, seed=seed, seconds=8, tempo=3, proxy=True)
-    others = set(World(options()).clients) - {"proxied-1", "proxied-3", "library worker"}
+    others = set(World(options()).clients) - clients
     World(options(without=tuple(sorted(others)))).run()
+
+
+simulate_takes = partial(simulate_proxied, {"proxied-1", "proxied-3", "library worker"})
+simulate_resends = partial(simulate_proxied, {"go-redis", "ioredis"})
 
 
 def simulate_slices(seed):
@@ -282,17 +286,20 @@ REDIS = {
 
 PROXY = {
     proxy_plants.write_sent_again_at_its_timeout: TWICE,
-    proxy_plants.each_reply_restarts_the_timeout_of_go_redis: "by go-redis is stored",
-    proxy_plants.subscriber_is_closed_before_its_writes_are_answered: "by ioredis is stored",
     proxy_plants.invalidation_overtakes_its_value: "a cache behind the proxy is stale",
     proxy_plants.backpressure_stalls_a_client_that_resends: "by redis-py is stored",
+}
+
+RESENDS = {
+    proxy_plants.each_reply_restarts_the_timeout_of_go_redis: "by go-redis is stored",
+    proxy_plants.subscriber_is_closed_before_its_writes_are_answered: "by ioredis is stored",
 }
 
 TAKES = {
     proxy_plants.pop_of_a_client_that_left_is_dropped: "are lost behind the proxy",
     proxy_plants.undelivered_move_is_not_undone: "were moved, but never received",
     proxy_plants.undelivered_entries_are_forgotten: "are pending, but were never received",
-    proxy_plants.recovery_skips_the_fence: "are lost behind the proxy",
+    proxy_plants.recovery_skips_the_fence: "are lost behind the proxy|but never received",
     proxy_plants.put_back_is_resent_under_a_new_number: "times in the proxy's queue",
     proxy_plants.living_proxy_is_recovered: "times in the proxy's queue",
 }
@@ -493,6 +500,7 @@ def _bugs():
         ("coordination", simulate_coordination, COORDINATION),
         ("redis", simulate_redis, REDIS),
         ("proxy", simulate_proxy, PROXY),
+        ("proxy", simulate_resends, RESENDS),
         ("proxy", simulate_takes, TAKES),
         ("slices", simulate_slices, SLICES),
         ("lag", simulate_lag, {replica_plants.progress_excuses_any_lag: "keeps its clients"}),

@@ -1,6 +1,7 @@
 """Bugs planted in the core of `quorate proxy`."""
 
 from quorate.client.core.engine.interface import DriverCall
+from quorate.node.features.pubsub.history import History
 from quorate.proxy.core.buffers import ClientBuffers
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.habits import ClientHabits
@@ -39,6 +40,8 @@ def each_reply_restarts_the_timeout_of_go_redis(patches):
 
 
 def subscriber_is_closed_before_its_writes_are_answered(patches):
+    """A subscriber is closed only if it cannot resume, so no node keeps any messages here."""
+    patches.setattr(History, "covers", lambda *_: False)
     patches.setattr(ProxyClient, "note_lost_pin", ProxyClient.end)
 
 
