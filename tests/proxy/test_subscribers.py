@@ -98,3 +98,9 @@ def test_subscribers_take_turns_in_moving():
     assert rig.dialed - dialed == MAX_MOVES
     publish_unseen(rig, "c", 1)
     assert all(client.replies(1) == [[b"message", b"c", b"0"]] for client in clients)
+
+
+def test_client_cannot_follow_positions_through_the_proxy():
+    """A position from another connection to a node would hide missed messages."""
+    replies = Rig().connect().call("HELLO 3; QUORATE.FOLLOW; SUBSCRIBE c; QUORATE.POSITION")
+    assert replies[1:] == ["ERR", [b"subscribe", b"c", 1], "ERR"]

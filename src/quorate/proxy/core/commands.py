@@ -232,6 +232,12 @@ def _change_subscriptions(client: ProxyClient, words: Words) -> Exchange[bytes]:
         client.shared.note_subscribing(client, is_subscribing=False)
 
 
+def _follow(client: ProxyClient, _words: Words) -> Exchange[bytes]:
+    """Rejects positions, which would come from another connection than the client's messages."""
+    yield from admit(client)
+    raise RefusedError("the proxy resumes subscriptions itself, and reports no positions")
+
+
 def _select(client: ProxyClient, words: Words) -> Exchange[bytes]:
     try:
         yield from check(client, words)
@@ -270,6 +276,8 @@ _HANDLERS: dict[bytes, Callable[[ProxyClient, Words], Exchange[bytes]]] = {
     b"MULTI": transactions.multi,
     b"PING": pool_checks.ping,
     b"QUIT": _quit,
+    b"QUORATE.FOLLOW": _follow,
+    b"QUORATE.POSITION": _follow,
     b"RESET": _reset,
     b"ROLE": pool_checks.role,
     b"SELECT": _select,

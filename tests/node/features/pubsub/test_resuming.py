@@ -157,3 +157,16 @@ def test_resuming_needs_only_the_permission_to_subscribe(cluster):
     replies = ask(cluster, cluster.followers[0].connect(), ("AUTH", "u", "any"), *commands)
     assert str(replies[3]).startswith("NOPERM")
     assert payloads(replies) == [b"a"]
+
+
+@pytest.mark.parametrize(("sizes", "patterns"), [([9_000], 9), ([10, 500, 19_900], 1)])
+def test_replay_never_overflows_the_buffer(sizes, patterns):
+    """Otherwise the subscriber would be closed, and would resume from the same position again."""
+    cluster = Cluster(1, limits=NodeLimits(connection_push_bytes=20_000))
+    server = cluster.run_until_led()
+    subscribe = "PSUBSCRIBE", *["*" * (1 + number) for number in range(patterns)]
+    client, position = follow(cluster, server, subscribe)
+    client.close()
+    publish(cluster, *map(bytes, sizes))
+    replies = ask(cluster, server.connect(), *resuming(position, subscribe, count=patterns // 2))
+    assert [*map(len, payloads(replies))] == (sizes * patterns)[patterns // 2 :]

@@ -68,7 +68,7 @@ class Replayer:
         for subscriber in [*self.waiting]:
             if subscriber.has_ended or not history.covers(subscriber.position):
                 self._end(subscriber, is_complete=False)
-            elif subscriber.connection.push_bytes <= self._buffer_bytes:
+            elif not subscriber.connection.push_bytes:
                 group[subscriber] = None
                 for topic in [*subscriber.topics]:
                     by_topic.setdefault(topic, []).append(subscriber)
@@ -101,9 +101,12 @@ class Replayer:
         by_topic: dict[bytes, list[Subscriber]],
         group: dict[Subscriber, None],
     ) -> Iterator[int]:
-        """Pushes a message to the group, and then removes the subscribers whose buffer is full."""
-        position = message.position
-        receivers: list[Subscriber] = []
+        """Pushes a message to the group, and removes the subscribers that have no room for it.
+
+        An overflow would close the connection, and then do so again after each attempt to resume.
+        """
+        position, room = message.position, max(0, self._buffer_bytes - message.size)
+        copies: dict[Subscriber, int] = {}  # one for each matching subscription
         for topic in message.topics:
             encoded: dict[RespVersion, bytes] = {}
             for subscriber in by_topic[topic]:
@@ -114,7 +117,11 @@ class Replayer:
                     or subscriber not in group
                 ):
                     continue
-                receivers.append(subscriber)
+                if subscriber.connection.push_bytes > room:
+                    del group[subscriber]
+                    subscriber.to_skip += copies.pop(subscriber, 0)
+                    continue
+                copies[subscriber] = copies.get(subscriber, 0) + 1
                 if subscriber.to_skip:
                     subscriber.to_skip -= 1
                     continue
@@ -123,10 +130,8 @@ class Replayer:
                     encoded[protocol] = encode_messages([message], topic, protocol)
                     self._work += len(encoded[protocol]) // ENCODED_BYTES_PER_PUSH
                 subscriber.connection.push(encoded[protocol])
-        for subscriber in receivers:
+        for subscriber in copies:
             subscriber.position = position
-            if subscriber.connection.push_bytes > self._buffer_bytes:
-                group.pop(subscriber, None)
 
     def _spend(self, steps: int) -> None:
         if steps > _MAX_MATCHING_STEPS:
