@@ -10,6 +10,7 @@ from itertools import takewhile
 from quorate.client.core.engine.route import KnownCluster
 from quorate.client.core.pipelines.subscriber import MessageGap, SubscriberCore, SubscriberRequest
 from quorate.node.limits import NodeLimits
+from quorate.proxy.core.pinned import PING_PATIENCE_US
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
 from quorate.simulator.checks.history import NEVER
@@ -33,6 +34,9 @@ Subscriptions = dict[str, RecordedSubscription]
 
 class Subscriber(ListeningClient):
     """A plain subscriber, which pings, changes one of its subscriptions, or disconnects."""
+
+    _ping_patience_us = NEVER
+    """A pong after this time may come from a proxy, so it says nothing about the messages."""
 
     def __init__(self, run: QueueRun, history: MessageHistory, servers: list[str]) -> None:
         super().__init__(run, servers)
@@ -79,8 +83,9 @@ class Subscriber(ListeningClient):
                 self._run.counts["messages received"] += 1
                 return
             case [b"pong", b""] if sent_at is not None:
-                for each in subscriptions.values():
-                    each.complete_at = sent_at
+                if self._run.now - sent_at < self._ping_patience_us:
+                    for each in subscriptions.values():
+                        each.complete_at = sent_at
             case [bytes(kind), bytes(topic), int()] if sent_at is not None:
                 if kind.endswith(b"unsubscribe"):
                     subscriptions.pop(topic.decode()).complete_at = sent_at
@@ -177,6 +182,7 @@ class SessionSubscriber(_MovingSubscriber):
 class ProxiedSubscriber(_MovingSubscriber):
     """Has a proxy of its own, which reports a gap by closing the connection."""
 
+    _ping_patience_us = PING_PATIENCE_US
     _socket: ProxiedSocket | None = None
 
     def close(self) -> None:
