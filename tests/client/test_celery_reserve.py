@@ -70,6 +70,10 @@ def fail(size):
 def note(_, name):
     record("end", name)
 
+@app.task(name="errback")
+def errback(_):  # Celery 5.6 would call it directly if it had more parameters
+    record("end", "errback")
+
 @app.task(name="fan_out", bind=True)
 def fan_out(task):
     return task.replace(celery.group(make.s(1), make.s(2)))
@@ -110,7 +114,7 @@ def test_accepted_work_ends_visibly(one_node, tmp_path, pool):
             (task("make", 1) | celery.group(task("count"), task("count")) | task("count"), 2),
             (task("fan_out") | task("count"), 2),
             (task("make", 1).set(link=task("note", "link")), "x"),
-            (task("fail", 1).set(link_error=task("note", "errback")), ValueError),
+            (task("fail", 1).set(link_error=task("errback")), ValueError),
             (task("fail", 1) | task("count"), ValueError),
             (task("make", 5000), BackendStoreError),
             (task("fail", 5000), BackendStoreError),
