@@ -152,9 +152,10 @@ class SessionSubscriber(_MovingSubscriber):
     """Uses the core of `quorate.Redis` and the Clerks. A `MessageGap` begins new records."""
 
     _driver: SimulatedDriver[SubscriberCore] | None = None
+    _request: SubscriberRequest | None = None
 
     def close(self) -> None:
-        driver, self._driver = self._driver, None
+        driver, self._driver, self._request = self._driver, None, None
         if driver is not None:
             driver.post(SubscriberCore.close)
             self.connection_lost()
@@ -166,7 +167,7 @@ class SessionSubscriber(_MovingSubscriber):
 
     def _send(self, *lines: str) -> None:
         assert self._driver is not None
-        request = SubscriberRequest.of(lines[0].encode().split())
+        self._request = request = SubscriberRequest.of(lines[0].encode().split())
         self._driver.post(lambda core, now: core.submit(request, now))
 
     def _read(self) -> None:
@@ -177,6 +178,8 @@ class SessionSubscriber(_MovingSubscriber):
                     self.subscriptions[topic].confirmed = self._run.now
             else:
                 self._receive(reply)
+        if self._request is not None and self._request.failure is not None:
+            self.close()  # the cluster's level may still be too low
 
 
 class ProxiedSubscriber(_MovingSubscriber):
