@@ -17,6 +17,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests.node.promises import Sent, check_promises
 
+from quorate.cluster.levels import ClusterLevel
 from quorate.codec.batch import (
     OpenSession,
     Refusal,
@@ -147,7 +148,10 @@ class World:
         self.parts = parts = NodeParts(Replica(self), identity, settings, NodeInfo(), TABLE, 0)
         overview = object.__new__(Overview)  # no client asks about the node
         overview.serving = ServingState("")
-        parts.share(overview, Statistics(), Meter(), KnownUsers(), Parser(COMMAND_TABLE, LIMITS))
+        level = object.__new__(ClusterLevel)  # only its date is read, for a late reply
+        level.date_ms = lambda _now: self.time_ms
+        parts.share(overview, level, Statistics(), Meter(), KnownUsers())
+        parts.share(Parser(COMMAND_TABLE, LIMITS))
         parts.start([kind for kind in PARTS if kind in REQUEST_PARTS])
         self.gateway = Gateway(parts)
         self.connections = [self.connect() for _ in range(3)]
