@@ -91,7 +91,7 @@ def simulate_churn(seed):
 
 
 def simulate_upgrade(seed):
-    World(draw_options(seed, seconds=6, upgrade=True, slices=False)).run()
+    World(draw_options(seed, seconds=6, upgrade=True, slices=False, zones=False)).run()
 
 
 def simulate_users(seed):
@@ -134,7 +134,7 @@ simulate_resends = partial(simulate_proxied, {"go-redis", "ioredis"})
 
 
 def simulate_slices(seed):
-    World(draw_options(seed, seconds=6, upgrade=True, tempo=3, slices=True)).run()
+    World(draw_options(seed, seconds=6, upgrade=True, tempo=3, slices=True, zones=False)).run()
 
 
 def simulate_lag(seed):
@@ -148,7 +148,7 @@ def simulate_preferred(seed):
 
 def simulate_swarm(seed):
     """As `quorate swarm` does: longer, with fewer faults."""
-    World(draw_options(seed, seconds=60, upgrade=False, slices=False)).run()
+    World(draw_options(seed, seconds=60, upgrade=False, slices=False, zones=False)).run()
 
 
 def simulate_founding(seed):

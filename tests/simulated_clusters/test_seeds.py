@@ -146,7 +146,7 @@ def test_random_runs_with_queues_pass(batch):
 
 def test_last_jobs_are_written_through_members():
     """Each attempt at a server outside the cluster would use up 6 s of the time to heal."""
-    options = draw_options(308644588, seconds=4, tempo=3, upgrade=False, queues=True)
+    options = draw_options(308644588, seconds=4, tempo=3, upgrade=False, zones=False, queues=True)
     assert options.churn
     run_all([options])
 

@@ -23,6 +23,7 @@ from quorate.raft.configuration import Member, NodeId
 from quorate.simulator.checks.invariants import Invariants
 from quorate.simulator.machines.network import (
     ClientStream,
+    Dial,
     Link,
     Network,
     StreamClient,
@@ -276,6 +277,16 @@ class SimulatedCluster:
 
     def dial(self, address: str, client: StreamClient) -> ClientStream:
         return ClientStream(self.scheduler, self.network, self.server_at(address), client)
+
+    def dial_from(self, zone: int, dial: Dial | None = None) -> Dial:
+        """Returns a variant of `dial`, by default the cluster's own, for a client in a zone."""
+
+        def dial_from_zone(address: str, client: StreamClient) -> ClientStream:
+            stream = (dial or self.dial)(address, client)
+            stream.distance_us = self.network.distance_between(zone, self.server_at(address).id)
+            return stream
+
+        return dial_from_zone
 
     def client(self, server: SimulatedServer) -> ManualClient:
         """Returns a new connection to a server."""

@@ -29,6 +29,8 @@ _MIN_LAGGING_SECONDS = 10
 _OVERLOADS = 0.3
 """The fraction of runs that are followed by overloads, among those not meant to be short."""
 _MIN_OVERLOAD_SECONDS = 30
+_DISTANCES_US = (500, 2_000, 5_000)
+"""The possible one-way delays between zones. The network's usual latency may hide them."""
 _BACKLOGS = 0.5
 """The fraction of lock runs that sometimes reach `maxmemory`, if their other options allow it."""
 
@@ -64,6 +66,8 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Some members are preferred leaders, and fail soon after each time they are elected."""
     slices: bool = False
     """Commands pause at random points, and servers execute them at different speeds."""
+    zones: bool = False
+    """Servers and clients are spread over three zones, so that clients are nearest to followers."""
     operations: int = 0
     """The minimum number of acknowledged appends and reads.
 
@@ -98,6 +102,11 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         In an upgrade run, this leaves most of the work to the client that tests key expiry.
         """
         return 45_000 * (self.tempo - 1) + 1_000_000 * self.upgrade
+
+    @property
+    def distance_us(self) -> int:
+        """The additional one-way delay between two zones."""
+        return self.zones * random.Random(f"distance of {self.seed}").choice(_DISTANCES_US)
 
     @property
     def may_fill_memory(self) -> bool:
@@ -160,6 +169,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         words += [f"--operations {self.operations}"] * (self.operations > 0)
         words.append("--redis-clients" if self.redis_clients else "--no-redis-clients")
         words.append("--slices" if self.slices else "--no-slices")
+        words.append("--zones" if self.zones else "--no-zones")
         words.append(f"--foundings {self.foundings}")
         words.append(f"--tempo {self.tempo}")
         words += [f'--without "{name}"' for name in self.without]
@@ -170,6 +180,8 @@ _UPGRADES = 0.3
 """The fraction of swarm runs in which servers are upgraded."""
 _SLICED = 0.7
 """The fraction of runs in which commands pause."""
+_ZONED = 0.4
+"""The fraction of runs with zones."""
 
 
 def draw_options(
@@ -178,6 +190,7 @@ def draw_options(
     churn: bool | None = None,
     upgrade: bool | None = None,
     slices: bool | None = None,
+    zones: bool | None = None,
     tempo: int | None = None,
     **others: Any,  # noqa: ANN401 - the other fields of `RunOptions`
 ) -> RunOptions:
@@ -189,6 +202,7 @@ def draw_options(
         churn=drawn_churn if churn is None else churn,
         upgrade=rng.random() < _UPGRADES if upgrade is None else upgrade,
         slices=random.Random(f"slices of {seed}").random() < _SLICED if slices is None else slices,
+        zones=random.Random(f"zones of {seed}").random() < _ZONED if zones is None else zones,
         tempo=drawn_tempo if tempo is None else tempo,
         **others,
     )

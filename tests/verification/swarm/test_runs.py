@@ -51,11 +51,11 @@ def test_missing_options_are_drawn():
     drawn = [draw_options(seed, seconds=60) for seed in range(100)]
     assert {options.churn for options in drawn} == {False, True}
     assert {options.slices for options in drawn} == {False, True}
+    assert {options.zones for options in drawn} == {False, True}
     assert len({options.tempo for options in drawn}) > 2
     for churn in (False, True):
-        assert draw_options(17, seconds=5, churn=churn, tempo=3, slices=False) == RunOptions(
-            seed=17, seconds=5, churn=churn, tempo=3
-        )
+        given = draw_options(17, seconds=5, churn=churn, tempo=3, slices=False, zones=False)
+        assert given == RunOptions(seed=17, seconds=5, churn=churn, tempo=3)
 
 
 @pytest.mark.long

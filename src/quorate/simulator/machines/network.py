@@ -14,6 +14,8 @@ The fault model:
 5. A client's connection is a byte stream. Data arrives in order, sometimes split into two pieces.
    When the connection closes, each end notices after a delay, and data in flight is lost. A client
    can also close only its own side, and still receives its replies.
+6. Server N is in zone N modulo `ZONES`. Data between two zones takes `distance_us` longer, even
+   after the faults have ended. A client that is in no zone is near all servers.
 """
 
 import random
@@ -31,6 +33,7 @@ from quorate.simulator.settings import NetworkFaults
 
 Link = tuple[NodeId, NodeId]
 """A one-way link between servers: (sender, receiver)."""
+ZONES = 3
 
 
 class Copy(Protocol):
@@ -68,6 +71,8 @@ class Network:
     ) -> None:
         self.faults = faults
         """The network's fault settings, which may be replaced at any time."""
+        self.distance_us = 0
+        """The additional one-way delay between two zones."""
         self.sent = 0
         """How many messages between servers were sent."""
         self._scheduler = scheduler
@@ -123,7 +128,7 @@ class Network:
                 (sender, self._ends[sender]),
                 (to, self._ends[to]),
                 bytes_per_s=self._speeds.get((sender, to), FULL_SPEED),
-                latency_us=self.latency(),
+                latency_us=self.latency() + self.distance_between(sender, to),
                 is_cut=lambda: self._is_cut(sender, to, is_reply=False),
                 is_cut_back=lambda: self._is_cut(to, sender, is_reply=True),
                 heard_at=self._heard_at,
@@ -188,7 +193,11 @@ class Network:
             if self._watcher is not None:
                 copy = self._watcher.sent(sender, to, message, is_twin=is_twin)
             delay = self.latency() + self._delays.get((sender, to), 0)
-            self._scheduler.after(delay, partial(arrive, copy))
+            self._scheduler.after(delay + self.distance_between(sender, to), partial(arrive, copy))
+
+    def distance_between(self, one: int, other: int) -> int:
+        """Returns the additional delay between two places. Each is a zone or a server's id."""
+        return self.distance_us if (one - other) % ZONES else 0
 
     def latency(self) -> int:
         """Draws the latency of one message, or of one piece of a stream."""
@@ -326,6 +335,8 @@ class ClientStream:
     ) -> None:
         self.arrived_bytes = 0
         """How many of the client's bytes have reached the server."""
+        self.distance_us = 0
+        """The additional delay in each direction, if the server is in another zone."""
         self.tap: Callable[[bytes], None] | None = None
         """Called with all bytes that the server sends, including those that never arrive."""
         self._scheduler = scheduler
@@ -389,7 +400,7 @@ class ClientStream:
             self._client.data_received(data)
 
     def _arrive(self, *, to_server: bool, action: Callable[[], None]) -> None:
-        arrival = self._scheduler.now + self._network.latency()
+        arrival = self._scheduler.now + self._network.latency() + self.distance_us
         arrival = max(arrival, self._last_arrival[to_server])
         self._last_arrival[to_server] = arrival
         self._scheduler.at(arrival, action)

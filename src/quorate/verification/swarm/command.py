@@ -78,6 +78,11 @@ _MAX_SHRUNK = 3
     "[default: drawn from the seed]",
 )
 @click.option(
+    "--zones/--no-zones",
+    default=None,
+    help="Spread servers and clients over three distant zones.  [default: drawn from the seed]",
+)
+@click.option(
     "--foundings",
     type=WholeNumber(min=0),
     default=4,

@@ -513,6 +513,7 @@ def _draw_cluster(
         draw_hardware=draw_hardware,
         watcher=recorder,
     )
+    cluster.network.distance_us = options.distance_us
     if options.churn:
         for spare in range(size + 1, _MAX_SERVERS + 1):
             cluster.add(spare)

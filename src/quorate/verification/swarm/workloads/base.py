@@ -17,7 +17,7 @@ from quorate.node.node import Node
 from quorate.simulator.checks.history import NumberedWrite
 from quorate.simulator.client_drivers import Client
 from quorate.simulator.cluster import SimulatedCluster, address_of
-from quorate.simulator.machines.network import ClientStream, Dial, StreamClient
+from quorate.simulator.machines.network import ZONES, ClientStream, Dial, StreamClient
 from quorate.simulator.machines.scheduler import Scheduler
 from quorate.simulator.machines.server import SimulatedServer
 from quorate.simulator.settings import RunOptions
@@ -53,7 +53,8 @@ class Workload(ABC):
     def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
         self.cluster = cluster
         self.scheduler = cluster.scheduler
-        self.dial = dial
+        self._dial = dial
+        self._zone = random.Random(f"first zone of {self.name} in {options.seed}").randrange(ZONES)
         self.options = options
         self.rng = random.Random(f"{self.name} of {options.seed}")
         self.clients: dict[str, Client] = {}
@@ -76,12 +77,17 @@ class Workload(ABC):
         """Whether an error code may only mean that the cluster's level lacks the command."""
         return self.may_lack_commands and code == "ERR"
 
+    def place_client(self) -> Dial:
+        """Returns the `Dial` for a new client, which is in the zone after the previous client's."""
+        self._zone += 1
+        return self.cluster.dial_from(self._zone, self._dial)
+
     def setup(
         self, servers: list[str] | None = None, *, rng: random.Random | None = None
     ) -> ClientSetup:
         """Returns a client's setup; by default with all servers and the workload's generator."""
         return ClientSetup(
-            servers or self.cluster.addresses, self.dial, self.scheduler, rng or self.rng
+            servers or self.cluster.addresses, self.place_client(), self.scheduler, rng or self.rng
         )
 
     def scripted(

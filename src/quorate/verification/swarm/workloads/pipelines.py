@@ -67,7 +67,7 @@ class PipelineWorkload(Workload):
         self.history = history
         route = draw_route(KnownCluster(tuple(cluster.addresses)), self.rng)
         self.links = SimulatedClientLinks(
-            route, dial=self.dial, timers=self.scheduler, rng=self.rng
+            route, dial=self.place_client(), timers=self.scheduler, rng=self.rng
         )
         self.calls: list[PipelinedCall] = []
         self.clients = {f"redis-{n}": _PipeliningClient(self, n) for n in range(_CLIENTS)}

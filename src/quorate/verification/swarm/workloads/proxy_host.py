@@ -59,6 +59,7 @@ class ProxiedWorkload(Workload):
     ) -> None:
         super().__init__(cluster, dial, options)
         self.route = route = draw_route(KnownCluster(tuple(cluster.addresses)), self.rng)
+        self.dial = dial = self.place_client()
         self.links = SimulatedClientLinks(route, dial=dial, timers=self.scheduler, rng=self.rng)
         self.timeout_us = self.rng.choice(timeouts_us)
         self.orphans: list[bytearray] = []

@@ -148,7 +148,7 @@ class SimulatedClerk:
         rng, servers = run.rng, tuple(run.cluster.addresses)
         start, rate = rng.randrange(_LATEST_START_US), rng.choice(_CLOCK_RATES)
         clock = ServerClock(run.scheduler, start=start, rate_permille=rate)
-        self.process = process = ClientProcess(run.scheduler, clock, run.dial)
+        self.process = process = ClientProcess(run.scheduler, clock, run.place_client())
         """The Clerk's process, which provides the clock for the cores."""
         self._rng = rng
         settings = draw_client_settings(rng, run.options).clerk

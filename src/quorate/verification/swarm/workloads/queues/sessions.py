@@ -60,7 +60,7 @@ class SessionClient(LinkedClient):
         self._draw_call = draw_call
         route = draw_route(cluster, run.rng)
         super().__init__(
-            SimulatedClientLinks(route, dial=run.dial, timers=run.scheduler, rng=run.rng)
+            SimulatedClientLinks(route, dial=run.place_client(), timers=run.scheduler, rng=run.rng)
         )
         self._caller = self._links.new_caller(None)
         self._call: DrawnCall | None = None

@@ -109,7 +109,9 @@ class _MovingSubscriber(Subscriber):
     def __init__(self, run: QueueRun, history: MessageHistory, cluster: KnownCluster) -> None:
         super().__init__(run, history, [])
         self._route = route = draw_route(cluster, run.rng)
-        self._links = SimulatedClientLinks(route, dial=run.dial, timers=run.scheduler, rng=run.rng)
+        self._links = SimulatedClientLinks(
+            route, dial=run.place_client(), timers=run.scheduler, rng=run.rng
+        )
         self._linked_at = 0
 
     @property
