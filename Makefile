@@ -58,7 +58,7 @@ BOTH_BUILDS := tests/replica/test_recorded_logs.py tests/kv/lua tests/integratio
 LOWEST_FILES := tests/codec tests/wire tests/storage/test_store.py tests/cli/test_main.py tests/cli/test_operations.py \
     tests/cli/serve/test_options.py tests/cli/cluster/test_cert.py tests/cli/cluster/test_status.py \
     tests/client/test_clerk_shells.py tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py \
-    $(wildcard tests/client/test_celery*.py)
+    tests/server/peers/test_sending.py $(wildcard tests/client/test_celery*.py)
 
 # Tests start hundreds of processes. Without cached bytecode, each would compile all modules.
 unexport PYTHONDONTWRITEBYTECODE

@@ -134,6 +134,8 @@ class PeerProtocol(asyncio.Protocol):
         """On an outgoing connection, starts TLS or sends this node's hello."""
         transport = cast(asyncio.Transport, transport)  # uvloop has another class
         self._transport = transport
+        # Otherwise uvloop 0.22 holds small messages back until after the turn and its fsync.
+        transport.set_write_buffer_limits(high=0)
         self._handshake_limit = asyncio.get_running_loop().call_later(
             HANDSHAKE_TIMEOUT_S, self.abort, f"no hello came within {HANDSHAKE_TIMEOUT_S:g} s"
         )
