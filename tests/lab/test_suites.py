@@ -85,8 +85,9 @@ GENERIC_IN_CI = {
     ("TestUnreliable3A", "plain"),
     ("TestPersistPartitionUnreliableLinearizable3A", "clerk"),
     ("TestSnapshotUnreliableRecoverConcurrentPartitionLinearizable3B", "plain"),
+    ("TestSnapshotUnreliableRecoverConcurrentPartitionLinearizable3B", "followers"),
 }
-"""The generic tests are one function with switches. These four set each switch at least once."""
+"""The generic tests are one function with switches. These set each switch at least once."""
 UNRELIABLE_WITHOUT_PARTITIONS = ("TestUnreliable3A", "TestPersistConcurrentUnreliable3A")
 
 
@@ -115,9 +116,8 @@ def test_key_value_service_passes(scenario):
     assert ("(ours)" in titles[0]) == (scenario.name in OURS)
     assert all(line.startswith("  ... Passed --") for line in lines)
     if scenario.part == "3B" and "Speed" not in scenario.name:
-        assert (
-            0 < outcome.largest_raft_state <= (8_000 if scenario.variant == "defaults" else 2_000)
-        )
+        is_paced = scenario.variant in ("defaults", "followers")
+        assert 0 < outcome.largest_raft_state <= (8_000 if is_paced else 2_000)
     if scenario.variant == "clerk" and scenario.name in GENERIC:
         check_against_sample(outcome)
     if scenario.variant == "plain" and scenario.name in UNRELIABLE_WITHOUT_PARTITIONS:

@@ -4,6 +4,8 @@ from collections.abc import Callable, Container, Coroutine, Iterable
 from functools import partial
 from typing import Any
 
+import msgspec
+
 from quorate.lab.environment.world import LabWorld, Scenario
 from quorate.lab.kv import course, promises, setups
 from quorate.lab.kv.course import MAX_RAFT_STATE, GenericTest
@@ -18,6 +20,7 @@ VARIANTS = {
     "compacted": "Raft with PreVote and CheckQuorum, and a snapshot after every ten entries",
     "clerk": "the Clerk, on servers that do not forward commands",
     "defaults": "the Clerk and servers with production's default settings, including forwarding",
+    "followers": "the default settings on three servers, with all Clerks on followers",
     "plain": "plain Redis clients that send each command to any node, which forwards it",
     "snapshots": "the Clerk, on servers that take a snapshot after every entry",
 }
@@ -163,6 +166,7 @@ _OUR_KV_TESTS: tuple[tuple[str, KvTestFunction], ...] = (
 _SETUPS = {
     "clerk": setups.CLERK,
     "defaults": setups.DEFAULTS,
+    "followers": setups.FOLLOWERS,
     "plain": setups.PLAIN,
     "snapshots": setups.CLERK,
 }
@@ -188,6 +192,11 @@ def _kv_scenario(name: str, variant: str, test: GenericTest | KvTestFunction) ->
 KV_SCENARIOS = (
     *(_kv_scenario(name, "clerk", test) for name, test in _KV_TESTS + _OUR_KV_TESTS),
     *(_kv_scenario(name, "defaults", test) for name, test in _KV_TESTS + _OUR_KV_TESTS),
+    *(  # with more servers, a follower and the leader are no majority
+        _kv_scenario(name, "followers", msgspec.structs.replace(test, servers=3))
+        for name, test in _KV_TESTS
+        if isinstance(test, GenericTest)
+    ),
     *(
         _kv_scenario(name, "plain", test)
         for name, test in _KV_TESTS + _OUR_KV_TESTS

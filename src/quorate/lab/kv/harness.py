@@ -18,6 +18,7 @@ from quorate.lab.kv.clients import ClientHistory, KvClient, RecordedClerk, Recor
 from quorate.lab.kv.server import KvServer, start_kv_server
 from quorate.lab.kv.setups import CLERK, Setup
 from quorate.replica.settings import NEVER, SessionLimits
+from quorate.simulator.machines.tasks import Future
 
 
 class _Member(msgspec.Struct, eq=False):
@@ -28,6 +29,19 @@ class _Member(msgspec.Struct, eq=False):
     """The names of this server's ends, one for each server that it can call."""
     server: KvServer | None = None
     """The running server, or None while it is shut down."""
+
+
+class _FollowerService(msgspec.Struct):
+    """Passes the calls of clients to a server, unless it leads."""
+
+    server: KvServer
+
+    def handle(self, method: str, arguments: bytes) -> Future[bytes]:
+        if not self.server.get_state().is_leader:
+            return self.server.handle(method, arguments)
+        failed: Future[bytes] = Future()
+        failed.set(b"")
+        return failed
 
 
 class KvCluster:
@@ -81,6 +95,8 @@ class KvCluster:
             session_limits=self._session_limits,
         )
         services: dict[str, RpcService] = {"KVServer": member.server, "Raft": member.server.peers}
+        if self._setup.only_followers:
+            services["KVServer"] = _FollowerService(member.server)
         self._network.add_server(server, LabServer(services))
 
     def shut_down(self, server: int) -> None:

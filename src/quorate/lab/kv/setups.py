@@ -20,6 +20,8 @@ class Setup(msgspec.Struct, frozen=True, kw_only=True):
 
     Once their write has an unknown outcome, only the linearizability check verifies its key.
     """
+    only_followers: bool = False
+    """Whether a leader fails the calls of clients, so that each command goes through a follower."""
 
 
 CLERK = Setup(raft=COURSE_RAFT, snapshots=COURSE_SNAPSHOTS, clerk=COURSE_CLERK)
@@ -36,3 +38,4 @@ DEFAULTS = Setup(
     clerk=ClerkSettings(),
 )
 """The settings of `quorate serve` and of `Clerk()`."""
+FOLLOWERS = msgspec.structs.replace(DEFAULTS, only_followers=True)

@@ -199,8 +199,10 @@ class Invariants:
         if now.is_leader and self._leader_of_term.get(now.term) != leader:
             self._check_new_leader(leader, raft)
         if now.commit_index > seen.commit_index:
+            is_early = not (now.is_leader or seen.is_leader) and now.commit_index > self.committed
+            server.happened["early commits"] += is_early
             self._check_committed(server.id, raft, seen.commit_index)
-            if now.is_leader and seen.is_leader and now.term == seen.term:
+            if (is_early or (now.is_leader and seen.is_leader)) and now.term == seen.term:
                 self._check_rule(server.id, raft)
         if now.is_leader and seen.is_leader and now.term == seen.term:
             self._check_change(server.id, raft, seen)
@@ -307,11 +309,11 @@ class Invariants:
     def _check_rule(self, node: NodeId, raft: ServerState) -> None:
         # "only log entries from the leader's current term are committed by counting replicas"
         # (§5.4.2). The rule is checked directly, because breaking it loses data only after five
-        # unlikely events in a row (Figure 8).
+        # unlikely events in a row (Figure 8). It also binds a follower that accepts a commit offer.
         term = raft.term_at(raft.commit_index)
         if term != raft.current_term:
             raise InvariantError(
-                f"node {node}, which leads term {raft.current_term}, has committed entry "
+                f"node {node}, which is in term {raft.current_term}, has committed entry "
                 f"{raft.commit_index} of term {term} by counting"
             )
 
@@ -336,8 +338,8 @@ class Invariants:
     def _check_durable(
         self, node: NodeId, index: int, term: int, configuration: Configuration
     ) -> None:
-        # The leader knows of a commit first, and uses the latest configuration in its log,
-        # committed or not.
+        # The first to know of a commit is the leader, or a follower that accepts a commit offer.
+        # Either must have a majority of the latest configuration in its log, committed or not.
         holders = [
             server.id for server in self._servers if self._holds(server, configuration, index, term)
         ]

@@ -193,6 +193,7 @@ _MEASURES: tuple[tuple[str, Callable[[RunReport], int]], ...] = (
     ("terms with a leader", lambda report: report.leaders),
     ("crashes", lambda report: report.happened.get("ended", 0)),
     ("entries committed", lambda report: report.committed),
+    ("commits that a follower knew first", lambda report: report.happened.get("early commits", 0)),
     ("snapshots taken", lambda report: report.happened.get("snapshots taken", 0)),
     ("snapshots restored", lambda report: report.happened.get("states restored", 0)),
     ("membership changes", lambda report: report.changes),

@@ -3,6 +3,8 @@
 They use `AsyncClerk`, `Clerk` and redis-py. Most clients run single-key operations that the
 `HistoryRecorder` chooses. A `TransactingClient` runs multi-key transactions and keeps its own
 history, which must be strictly serializable.
+
+The clients of redis-py and all but one `AsyncClerk` use any node, so they are mostly on followers.
 """
 
 import asyncio
@@ -22,6 +24,7 @@ from quorate.checker import Kind
 from quorate.checker.transactions import Executed, check_transactions
 from quorate.client.clerk.asynchronous import AsyncClerk
 from quorate.client.clerk.blocking import Clerk
+from quorate.client.core.engine.route import Route
 from quorate.client.core.errors import (
     ClerkError,
     CommandError,
@@ -31,6 +34,7 @@ from quorate.client.core.errors import (
     TooManyCallsError,
     TooManySessionsError,
 )
+from quorate.client.drivers.dialer import Dialer
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.clock import monotonic_us
 from quorate.verification.torture.history import CallStatus, ClientCall, HistoryRecorder
@@ -86,9 +90,10 @@ class ClientPool:
                 ClerkCalls(f"{name}.{task}", self._recorder, random.Random(rng.random()))
                 for task in range(1, TASKS_PER_ASYNC_CLERK + 1)
             ]
-            self._running[name] = asyncio.create_task(
-                run_async_clerk(self._servers, tasks, self._stopping)
+            clerk = (AsyncClerk if number == 1 else _StayingClerk)(
+                rng.sample(self._servers, len(self._servers))
             )
+            self._running[name] = asyncio.create_task(run_async_clerk(clerk, tasks, self._stopping))
         for number in range(1, CLERKS + 1):
             name = f"Clerk-{number}"
             calls = ClerkCalls(name, self._recorder, self._new_rng())
@@ -235,8 +240,15 @@ class ClerkCalls:
         self._recorder.finish_call(call, status, monotonic_us(), result)
 
 
+class _StayingClerk(AsyncClerk):
+    """Stays on any node until that fails, as a Clerk stays on a follower in its own zone."""
+
+    def _make_drivers(self, route: Route, dialer: Dialer) -> None:
+        super()._make_drivers(route._replace(follows_leader=False), dialer)
+
+
 async def run_async_clerk(
-    servers: Sequence[str], tasks: Sequence[ClerkCalls], stopping: threading.Event
+    clerk: AsyncClerk, tasks: Sequence[ClerkCalls], stopping: threading.Event
 ) -> None:
     """Runs several tasks that share an AsyncClerk."""
 
@@ -253,7 +265,7 @@ async def run_async_clerk(
                 calls.succeeded(call, answer)
         calls.stop()
 
-    async with AsyncClerk(servers) as clerk:
+    async with clerk:
         await asyncio.gather(*map(run, tasks))
 
 
