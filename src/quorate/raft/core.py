@@ -366,7 +366,7 @@ class Raft(ServerState):
             role.sign_of_life(peer, now)
         elif isinstance(role, Follower) and role.leader == peer:
             role.heard_leader_at = now
-            role.election_deadline = self._new_election_deadline()
+            role.election_deadline = self._deadline_after_contact()
             self._remote.postpone_forwards(now)
 
     def deadline(self, *, can_apply: bool = True) -> int | None:
@@ -575,7 +575,8 @@ class Raft(ServerState):
         if not self._settings.pre_vote:
             self._campaign()
             return
-        role = PreCandidate(election_deadline=self._new_election_deadline())
+        is_first = self.leader is not None
+        role = PreCandidate(election_deadline=self._new_election_deadline(), is_first=is_first)
         self._role = role
         self._votes.ask_for_pre_votes(role, self._peers())
         self._count_vote(role, self.me)
@@ -649,22 +650,32 @@ class Raft(ServerState):
             self._become_follower()
         is_willing = not self._hears_a_leader() and not self.abstains
         self._votes.answer_pre_vote(sender, question, is_willing=is_willing)
-        if self._settings.spare_delay_us and self._should_stand_in_place_of(question):
-            self._stand_for_election()
+        if is_willing:
+            self._agree_on_candidate(sender, question)
 
-    def _should_stand_in_place_of(self, question: PreVote) -> bool:
-        """Whether this server has lost its leader too, and has a newer log than the sender.
+    def _agree_on_candidate(self, sender: NodeId, question: PreVote) -> None:
+        """Lets one server stand, when several have lost their leader at about the same time.
 
-        The sender may be a spare follower (`leader.spares`), whose log lags. It cannot win, so the
-        election would otherwise wait for another follower's timer.
+        Their timers are close together, so chance alone would often split the vote. The newer log
+        goes first, and then the lower id. Later attempts rely on random timeouts alone, because
+        the preferred server may be unable to reach a majority.
         """
-        return (
-            self.leader is not None
-            and not self._hears_a_leader()
-            and not self._log.is_up_to_date(
-                last_log_index=question.last_log_index, last_log_term=question.last_log_term
-            )
-        )
+        role = self._role
+        own = (self.last_term, self.last_index)
+        theirs = (question.last_log_term, question.last_log_index)
+        if isinstance(role, Follower) and role.leader is not None:
+            if own <= theirs:
+                time_to_win = self._now + self._settings.heartbeat_interval_us
+                role.election_deadline = max(role.election_deadline, time_to_win)
+            elif self.configuration.is_majority({self.me, sender}):
+                # The sender may be a spare follower (`leader.spares`), and cannot win. In a larger
+                # cluster, several servers would react at once and split the vote.
+                self._stand_for_election()
+        elif isinstance(role, PreCandidate) and role.is_first:
+            if own > theirs:  # those who refused may have stopped hearing the leader by now
+                self._votes.ask_for_pre_votes(role, self._peers())
+            elif own < theirs or sender < self.me:
+                self._become_follower()
 
     def _receive_request_vote(self, sender: NodeId, request: RequestVote) -> None:
         granted = self._votes.grants(sender, request)
@@ -738,7 +749,7 @@ class Raft(ServerState):
         if request_id > self._newest_request[1] or self.current_term > self._newest_request[0]:
             self._newest_request = (self.current_term, request_id)
         self._role.heard_leader_at = self._now
-        self._role.election_deadline = self._new_election_deadline()
+        self._role.election_deadline = self._deadline_after_contact()
 
     def _receive_followers_answer(
         self, sender: NodeId, answer: AppendEntriesAnswer | InstallSnapshotAnswer | SnapshotNeeded

@@ -27,12 +27,14 @@ class PreCandidate:
 
     Attributes:
         election_deadline: when it asks again if there is no result.
+        is_first: whether this is its first attempt since it followed a leader.
         request_ids: the id of the request sent to each server.
         votes: the servers that would vote for it, itself included.
     """
 
-    def __init__(self, *, election_deadline: int) -> None:
+    def __init__(self, *, election_deadline: int, is_first: bool) -> None:
         self.election_deadline = election_deadline
+        self.is_first = is_first
         self.request_ids: dict[NodeId, int] = {}
         self.votes: set[NodeId] = set()
 

@@ -401,3 +401,15 @@ class ServerState:
     def _new_election_deadline(self) -> int:
         timeout = self._election_timeout_us
         return self._now + timeout + self._extension_us + self._rng.randrange(timeout)
+
+    def _deadline_after_contact(self) -> int:
+        """Returns when a follower stands for election, if its leader stays silent from now on.
+
+        A leader steps down after one election timeout without a majority, so a longer wait would
+        not save it. The random part is short, because pre-votes prevent most split votes.
+        """
+        timeout, settings = self._election_timeout_us, self._settings
+        delay_us = self._rng.randrange(timeout)
+        if settings.pre_vote:
+            delay_us %= settings.heartbeat_interval_us
+        return self._now + timeout + self._extension_us + delay_us

@@ -22,8 +22,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """How one server runs Raft. All servers of a cluster should have the same settings.
 
     Attributes:
-        election_timeout_us: a server without a leader starts an election after a random delay of 1
-            to 2 times this value. A leader steps down after this long without a majority.
+        election_timeout_us: a leader steps down after this long without a majority. A follower
+            whose leader is silent for this long starts an election within a heartbeat interval.
+            Further attempts, and all without `pre_vote`, wait 1 to 2 times this value.
         heartbeat_interval_us: the longest time that a leader goes without sending to a follower.
         append_timeout_us: the time after which an unanswered AppendEntries counts as lost, and the
             initial timeout for a snapshot chunk. A request above 8 MiB gets 1 s more for each 4 MB.
