@@ -32,6 +32,22 @@ def test_waiting_reads_share_an_index():
     assert taken(reads, 7) == []
 
 
+def test_uncommitted_index_is_replaced_in_a_new_term_without_reordering():
+    reads = IndexedReads[str]()
+    for ticket, index in ((1, 5), (2, 8), (3, 9)):
+        reads.add(ticket, "a")
+        reads.request_index()
+        reads.confirm(index)
+    reads.renew(commit_index=9)
+    assert reads.request_index() is None
+    reads.renew(commit_index=5)
+    assert reads.request_index() is not None
+    reads.confirm(6)
+    assert taken(reads, 5) == [(1, "a")]
+    assert taken(reads, 6) == [(2, "a"), (3, "a")]
+    assert not reads.has_reads
+
+
 def test_later_read_has_the_next_index():
     # The requested index may be older than a write that the later read has to see.
     reads = IndexedReads[str]()

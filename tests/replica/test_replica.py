@@ -26,8 +26,10 @@ from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.messages import (
     AppendEntries,
     AppendEntriesAnswer,
+    CommitOffer,
     Forward,
     ForwardAnswer,
+    ForwardPlaced,
     InstallSnapshot,
     PreVote,
     PreVoteAnswer,
@@ -1128,3 +1130,63 @@ def test_joining_server_takes_no_snapshot():
     server.receive(2, server.append(2, added, term=1, previous=(2, 1), commit=3))
     server.replica.request_snapshot()
     assert server.take_part().metadata.configuration == members
+
+
+# ---------------------------------------------------------------------- commit offers
+
+
+def placed_write(follower):
+    """Forwards a write that leader 2 appends at index 3. Returns the offer and the answer."""
+    follower.submit(write("a"))
+    (forward,) = follower.take(Forward)
+    term = follower.term
+    appended = follower.append(
+        2, entry(3, term, write("a")), term=term, previous=(2, term), commit=2
+    )
+    follower.receive(2, ForwardPlaced(0, term, forward.id, 3), appended)
+    assert follower.take_outcomes() == []
+    return CommitOffer(0, term, 3), ForwardAnswer(forward.id, term, encode_results((result("A"),)))
+
+
+@pytest.mark.parametrize("is_answer_first", [False, True])
+def test_first_of_entry_and_answer_completes_a_forwarded_write(follower, is_answer_first):
+    offer, answer = placed_write(follower)
+    follower.receive(2, answer if is_answer_first else offer)
+    assert follower.take_outcomes() == [Completed(1, result("A"), from_peer=is_answer_first)]
+    follower.receive(2, offer if is_answer_first else answer)
+    follower.wait(2 * SETTINGS.forward_timeout_us)
+    assert follower.take_outcomes() == []
+
+
+def test_other_entry_at_the_placed_index_does_not_complete_the_write(follower):
+    placed_write(follower)
+    old, new = follower.term, follower.term + 1
+    other = entry(3, new, write("b"))
+    follower.receive(3, follower.append(3, other, term=new, previous=(2, old), commit=3))
+    assert follower.take_outcomes() == [Interrupted(1)]
+
+
+def test_quarantined_follower_answers_only_with_the_leaders_results(follower):
+    offer, answer = placed_write(follower)
+    follower.replica.quarantine()
+    follower.receive(2, offer)
+    assert follower.take_outcomes() == []
+    follower.receive(2, answer)
+    assert follower.take_outcomes() == [Completed(1, result("A"), from_peer=True)]
+
+
+@pytest.mark.parametrize("is_answer_late", [False, True])
+def test_read_survives_an_offered_index_that_the_next_leader_lacks(follower, is_answer_late):
+    old, new = follower.term, follower.term + 1
+    follower.read(7)
+    (request,) = follower.take(ReadIndex)
+    messages = [
+        (2, ReadIndexAnswer(request.id, old, 9)),
+        (3, follower.append(3, no_op(3, new), term=new, previous=(2, old), commit=3)),
+    ]
+    for sender, message in reversed(messages) if is_answer_late else messages:
+        follower.replica.receive(NodeId(sender), message, follower.now)
+    follower.turn()
+    (request,) = follower.take(ReadIndex)
+    follower.receive(3, ReadIndexAnswer(request.id, new, 3))
+    assert follower.take_answers() == [(7, [])]

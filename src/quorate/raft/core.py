@@ -17,8 +17,10 @@ from quorate.raft.leader.leader import Leader
 from quorate.raft.messages import (
     AppendEntries,
     AppendEntriesAnswer,
+    CommitOffer,
     Forward,
     ForwardAnswer,
+    ForwardPlaced,
     InstallSnapshot,
     InstallSnapshotAnswer,
     PeerMessage,
@@ -163,10 +165,27 @@ class Raft(ServerState):
             proposal.origin, ForwardAnswer(proposal.request_id, self.current_term, data)
         )
 
+    def place_forward(self, proposal: ForwardedProposal, entry: Entry) -> None:
+        """Records that `propose` has just returned this entry for forwarded proposals."""
+        assert isinstance(self._role, Leader)
+        self._role.place_forward(
+            proposal, index=entry.index, commit_index=self.commit_index, now=self._now
+        )
+
+    def take_forward_in(self, entry: Entry) -> int | None:
+        """Returns the ticket of the `forward` that a committed entry holds; None if none is known.
+
+        No `ForwardOutcome` follows for that ticket.
+        """
+        if self._is_quarantined or not self._remote.has_forwards:
+            return None
+        return self._remote.take_forward_in(index=entry.index, term=entry.term, now=self._now)
+
     def persisted(self, number: int, now: int) -> None:
         """Records that the write with this number and all earlier ones are durable."""
         self._observe(now)
         self._persistence.complete(number)
+        self._offers.write_ended(now)
         self._outbox.release()
         if isinstance(self._role, Leader):
             self._advance_commit_index(self._role)
@@ -174,6 +193,8 @@ class Raft(ServerState):
             self._persistence.promise_of_vote()
         ):
             self._count_vote(self._role, self.me)
+        else:
+            self._use_offer()
 
     def compact(self, snapshot: SnapshotMetadata, size: int, now: int) -> None:
         """Drops log entries that a snapshot on this server's disk covers (Raft §7).
@@ -319,6 +340,10 @@ class Raft(ServerState):
         self._quarantined_peers.clear()
         self._quarantined_peers.update(peers)
 
+    def peer_announced(self, peer: NodeId, *, takes_offers: bool) -> None:
+        """Records whether another server supports `offers`. Without this call it gets none."""
+        self._offers.is_supported_by[peer] = takes_offers
+
     def link_changed(self, peer: NodeId, *, up: bool, now: int) -> None:
         """Records that the connection to a server was made or lost. Safety never depends on it.
 
@@ -423,12 +448,17 @@ class Raft(ServerState):
             self._large_index = min(self._large_index, self.commit_index)  # it may never commit
         self._dispatch(sender, message)
 
-    def _dispatch(self, sender: NodeId, message: PeerMessage) -> None:
+    def _dispatch(self, sender: NodeId, message: PeerMessage) -> None:  # noqa: PLR0912 - a table
         # Not a `match`: each case that does not fit would cost about 900 instructions.
         if type(message) is AppendEntries:
             self._receive_append_entries(sender, message)
         elif type(message) is AppendEntriesAnswer:
             self._receive_followers_answer(sender, message)
+        elif type(message) is CommitOffer:
+            self._offers.receive(term=message.term, index=message.index)
+            self._use_offer()
+        elif type(message) is ForwardPlaced:
+            self._remote.forward_placed(message)
         elif type(message) is Forward:
             self._receive_forward(sender, message)
         elif type(message) is ForwardAnswer:
@@ -557,9 +587,12 @@ class Raft(ServerState):
             self._role.send_pending(self.commit_index, now)
         elif self._remote.has_reads and self._settings.forwarding and self.leader is not None:
             self._remote.send_reads(self.leader, self.current_term, now)
+        write = self._persistence.take_write()
+        if write is not None:
+            self._offers.write_began(now)
         return (
             self._outbox.take(),
-            self._persistence.take_write(),
+            write,
             self._outbox.take_chunks(),
             self._incoming.take_received(),
         )
@@ -605,6 +638,7 @@ class Raft(ServerState):
             settings=self._settings,
             persistence=self._persistence,
             outbox=self._outbox,
+            offers=self._offers,
             now=self._now,
             time_ms=self._clock.time_ms(self._now, last_log_term=self.last_term),
             carrying=self._carrying,
@@ -765,7 +799,22 @@ class Raft(ServerState):
             case SnapshotNeeded():
                 self._role.receive_snapshot_needed(sender, answer, self._now)
 
+    def _use_offer(self) -> None:
+        index = self._offers.advanced_commit_index(self.commit_index)
+        # A server that has lost its data is not the voter whose copy the leader counts on.
+        if (
+            index > self.commit_index
+            and not self._snapshot_is_lost
+            and self._votes_in(self.configuration)
+        ):
+            self.commit_index = index
+
     def _advance_commit_index(self, leader: Leader) -> None:
+        self._count_copies(leader)
+        if self._role is leader:
+            leader.offer_commits(self.commit_index, self._now)
+
+    def _count_copies(self, leader: Leader) -> None:
         if self.commit_index == self._log.last_index or leader.waits_for_followers(
             self.commit_index
         ):
@@ -779,7 +828,7 @@ class Raft(ServerState):
         )
         if commit_index > self.commit_index:
             self.commit_index = commit_index
-            leader.committed(self._now)
+            leader.committed(commit_index, self._now)
             if self.configuration_is_committed and not self._votes_in(self.configuration):
                 self._step_down_after_removal(leader)
 
@@ -867,7 +916,7 @@ class Raft(ServerState):
             return
         read = RemoteRead(sender, request.id)
         if self.has_committed_in_term and self._role.is_confirmed_by_request_of(sender):
-            self._serve_read(self._role, read, self.commit_index)
+            self._serve_read(self._role, read, self._role.read_index(self.commit_index))
         else:
             self._role.reads.add(read)
 
@@ -889,7 +938,9 @@ class Raft(ServerState):
             time_ms = leader.time_ms(self._now)
             answer = ReadIndexAnswer(read.request_id, self.current_term, read_index, time_ms)
             self._outbox.send(read.origin, answer)
-            leader.expects_read(read.origin, read_index, self._now)
+            leader.expects_read(
+                read.origin, read_index=read_index, commit_index=self.commit_index, now=self._now
+            )
 
     def _receive_forward(self, sender: NodeId, request: Forward) -> None:
         if isinstance(self._role, Leader):
@@ -898,6 +949,8 @@ class Raft(ServerState):
             self._outbox.send(sender, ForwardAnswer(request.id, self.current_term, None))
 
     def _receive_read_index_answer(self, answer: ReadIndexAnswer) -> None:
+        if answer.term < self.current_term and (answer.read_index or 0) > self.commit_index:
+            return  # the index may be an offer that this term's log never reaches
         if answer.time_ms and answer.term == self.current_term:
             self._clock.read(answer.time_ms, self._now, term=answer.term)
         self._ready_reads.extend(self._remote.read_answered(answer))

@@ -221,6 +221,29 @@ class ForwardAnswer(msgspec.Struct, frozen=True, array_like=True, tag=10, gc=Fal
     data: bytes | None
 
 
+class ForwardPlaced(msgspec.Struct, frozen=True, array_like=True, tag=19, gc=False):
+    """The leader has appended the `Forward` with `forward_id` at `index`, and answers it later.
+
+    Only servers with the feature `commit-offers` get it. It has no answer, and `id` is 0.
+    """
+
+    id: Number
+    term: Number
+    forward_id: Number
+    index: Number
+
+
+class CommitOffer(msgspec.Struct, frozen=True, array_like=True, tag=20, gc=False):
+    """The entries up to `index` are committed once the receiver has stored them (`offers`).
+
+    Only servers with the feature `commit-offers` get it. It has no answer, and `id` is 0.
+    """
+
+    id: Number
+    term: Number
+    index: Number
+
+
 class ReplicaReport(msgspec.Struct, frozen=True, array_like=True, tag=17, gc=False):
     """Checksums of the sender's state machine. It bypasses Raft, and has no answer.
 
@@ -261,6 +284,8 @@ PeerMessage = (
     | ReadIndexAnswer
     | Forward
     | ForwardAnswer
+    | ForwardPlaced
+    | CommitOffer
     | ReplicaReport
     | StepReport
 )

@@ -52,14 +52,19 @@ class SentReadIndex(msgspec.Struct, gc=False):
     expires_at: int
 
 
-class SentForward(msgspec.Struct, frozen=True, gc=False):
-    """A `Forward` request in flight. `latest_at` limits how long a busy leader postpones it."""
+class SentForward(msgspec.Struct, gc=False):
+    """A `Forward` request in flight.
+
+    `latest_at` limits how long a busy leader postpones it. `index` is where the leader has appended
+    it in `term`; 0 if that is not known.
+    """
 
     ticket: int
     leader: NodeId
     term: int
     expires_at: int
     latest_at: int
+    index: int = 0
 
 
 class TransferProgress(msgspec.Struct, frozen=True, gc=False):

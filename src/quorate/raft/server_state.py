@@ -18,6 +18,7 @@ from quorate.raft.follower.acceptance import Acceptance
 from quorate.raft.follower.incoming import IncomingSnapshot
 from quorate.raft.follower.remote import RemoteCalls
 from quorate.raft.leader.leader import Leader
+from quorate.raft.offers import Offers
 from quorate.raft.outbox import Outbox
 from quorate.raft.persistence import Persistence
 from quorate.raft.ready import (
@@ -78,6 +79,7 @@ class ServerState:
         self._log = self._persistence.log
         self._outbox = Outbox(self._persistence, settings, first_request_id)
         self._acceptance = Acceptance(self._persistence, self._outbox)
+        self._offers = Offers(me, self._persistence)
         self._votes = Votes(self._persistence, self._outbox)
         self._clock = ClusterClock()
         self._uses_dates = False
@@ -205,6 +207,19 @@ class ServerState:
     def has_committed_in_term(self) -> bool:
         """Whether an entry of the current term is committed, so that no older entry is in doubt."""
         return self._log.term_at(self.commit_index) == self.current_term
+
+    def commits_early(self, now: int) -> bool:
+        """Whether this follower keeps up with its leader, and can use commit offers promptly."""
+        leader = self.leader
+        return (
+            leader is not None
+            and leader != self.me
+            and self._hears_a_leader()
+            and self._offers.are_possible_with(leader, self.commit_index)
+            and self.has_committed_in_term
+            and not (self._is_quarantined or self._snapshot_is_lost or self.receiving is not None)
+            and not self._offers.is_disk_slow(now)
+        )
 
     def move_log(self, mover: Mover) -> Iterator[None]:
         """Moves the entries in memory, without changing them; see `quorate.defragmentation`."""

@@ -1,6 +1,6 @@
 """Queues linearizable reads until this node's state is recent enough to answer them.
 
-In `IndexedReads`, a read waits for a *read index* (a commit index that the leader has confirmed),
+In `IndexedReads`, a read waits for a *read index* (an index that the leader has confirmed),
 and then until this node has applied the log up to that index. In `ReadsBeforeWrites`, a read needs
 no read index: it is answered just before this node applies the write that follows it.
 """
@@ -25,6 +25,7 @@ class IndexedReads(Generic[QueryT]):
         self._arrived: dict[int, QueryT | None] = {}
         self._requested: dict[int, QueryT | None] | None = None
         self._confirmed: deque[tuple[int, dict[int, QueryT | None]]] = deque()
+        self._needs_renewal = False
         self._next_ticket = 1
 
     def add(self, ticket: int, query: QueryT | None) -> None:
@@ -51,22 +52,28 @@ class IndexedReads(Generic[QueryT]):
     @property
     def needs_index(self) -> bool:
         """Whether the next read index can be requested, and reads wait for it."""
-        return self._requested is None and bool(self._arrived)
+        return self._requested is None and (bool(self._arrived) or self._needs_renewal)
 
     def request_index(self) -> int | None:
         """Returns a ticket to request the next read index with, or None if none is needed yet."""
         if not self.needs_index:
             return None
-        self._requested, self._arrived = self._arrived, {}
+        self._requested, self._arrived, self._needs_renewal = self._arrived, {}, False
         ticket = self._next_ticket
         self._next_ticket += 1
         return ticket
 
     def confirm(self, index: int) -> None:
-        """Assigns the confirmed read index to the reads that requested it."""
-        assert self._requested is not None, "one index for each request"
-        self._confirmed.append((index, self._requested))
-        self._requested = None
+        """Assigns a read index to the reads that requested it, and to earlier ones above it."""
+        reads, self._requested = self._requested, None
+        assert reads is not None, "one index for each request"
+        while self._confirmed and self._confirmed[-1][0] > index:
+            reads = self._confirmed.pop()[1] | reads
+        self._confirmed.append((index, reads))
+
+    def renew(self, commit_index: int) -> None:
+        """Requests another index in a new term, whose log may never reach an uncommitted one."""
+        self._needs_renewal = bool(self._confirmed) and self._confirmed[-1][0] > commit_index
 
     def take_ready(self, last_applied: int) -> list[ReadReady]:
         """Returns the reads whose index is applied, in order of arrival."""

@@ -142,6 +142,7 @@ class Replica(Generic[QueryT, ResultT]):
         self.history = ApplyHistory()
         self.flow = FlowControl(raft, self.history)
         self._review_at = 0
+        self._term = raft.current_term
         self._saver = ProgressSaver(self.taker, period_us=2 * limits.max_lag_us)
         self._offers = SnapshotOffers(raft, self.history, self.taker, max_lag_us=limits.max_lag_us)
         self._takes_snapshots = snapshots.max_raft_state != NEVER
@@ -199,6 +200,14 @@ class Replica(Generic[QueryT, ResultT]):
             and self._has_caught_up
             and not self.tasks.awaits_snapshot
             and self.state.last_applied >= self._raft.log_start.index
+        )
+
+    def saves_round_trip(self, now: int) -> bool:
+        """Whether this follower can answer reads and writes after one round trip to the leader."""
+        return (
+            self._raft.commits_early(now)
+            and self._has_caught_up
+            and not (self._is_recovering or self.pace.is_far_behind or self._is_holding)
         )
 
     # ------------------------------------------------------------------ operations and reads
@@ -347,12 +356,15 @@ class Replica(Generic[QueryT, ResultT]):
             self._begin_restoring(snapshot, now)
         if wanted:
             self.taker.want()
+        for outcome in outcomes:  # before the entries, which may end later batches
+            self._submissions.forward_ended(outcome)
         if committed:
             self._apply_portion(committed, now)
-        for outcome in outcomes:
-            self._submissions.forward_ended(outcome)
         for read in reads:
             self._reads.confirm(read.index)
+        if self._term != self._raft.current_term:
+            self._term = self._raft.current_term
+            self._reads.renew(self._raft.commit_index)
         for proposal in forwarded:
             self._submissions.propose_forwarded(proposal, now)
 
@@ -505,6 +517,10 @@ class Replica(Generic[QueryT, ResultT]):
         """Returns the data of each node's latest `ReplicaReport` since the last call."""
         reports, self._peer_reports = self._peer_reports, {}
         return reports
+
+    def peer_announced(self, peer: NodeId, *, takes_offers: bool) -> None:
+        """Records whether another node supports commit offers."""
+        self._raft.peer_announced(peer, takes_offers=takes_offers)
 
     def link_changed(self, peer: NodeId, *, up: bool, now: int) -> None:
         """Reports that a connection with another node was made or lost."""

@@ -4,6 +4,9 @@ Each submission is one attempt and ends with one outcome. An entry is identified
 term*: if a different entry is committed at the index, the operation was not executed. When this
 node loses leadership, every pending submission is reported as interrupted, so no caller hangs or
 gets another entry's result.
+
+A forwarded batch ends when this node applies its entry or gets the leader's answer, whichever comes
+first.
 """
 
 from typing import Final
@@ -195,12 +198,16 @@ class Submissions:
             return False
         self._proposed[entry.index] = _ProposedEntry(entry.term, len(data), waiting)
         self._proposed_bytes += len(data)
+        if not isinstance(waiting, list):
+            self._raft.place_forward(waiting, entry)
         return True
 
     # ------------------------------------------------------------------ outcomes
 
     def applied(self, entry: Entry, results: tuple[OperationResult, ...]) -> None:
-        """Reports the results of an entry that was just applied, if this node proposed it."""
+        """Reports the results of an entry that was just applied, if this node submitted it."""
+        if self._forwarded and (ticket := self._raft.take_forward_in(entry)) is not None:
+            self._complete(self._take_forwarded(ticket).tickets, results, from_peer=False)
         proposed = self._proposed.pop(entry.index, None) if self._proposed else None
         if proposed is None:
             return
@@ -216,8 +223,7 @@ class Submissions:
 
     def forward_ended(self, outcome: ForwardOutcome) -> None:
         """Reports the leader's answer to a forwarded batch, or that there is none."""
-        batch = self._forwarded.pop(outcome.ticket)
-        self._forwarded_bytes -= batch.size
+        batch = self._take_forwarded(outcome.ticket)
         match outcome:
             case ForwardAnswered(data=data) if (results := _results_of(batch, data)) is not None:
                 self._complete(batch.tickets, results, from_peer=True)
@@ -225,6 +231,11 @@ class Submissions:
                 # This includes a rejection: the network may have delivered the request twice, and
                 # the other copy may be in the log.
                 self._outcomes += [Interrupted(ticket) for ticket in batch.tickets]
+
+    def _take_forwarded(self, ticket: int) -> _Batch:
+        batch = self._forwarded.pop(ticket)
+        self._forwarded_bytes -= batch.size
+        return batch
 
     def _complete(
         self, tickets: list[int], results: tuple[OperationResult, ...], *, from_peer: bool

@@ -19,8 +19,10 @@ from quorate.raft.configuration import NodeId
 from quorate.raft.messages import (
     AppendEntries,
     AppendEntriesAnswer,
+    CommitOffer,
     Forward,
     ForwardAnswer,
+    ForwardPlaced,
     InstallSnapshot,
     InstallSnapshotAnswer,
     PeerMessage,
@@ -442,7 +444,7 @@ def _describe_message(message: PeerMessage) -> str:
     return f"term {message.term}, {_describe_fields(message)}".removesuffix(", ")
 
 
-def _describe_fields(message: PeerMessage) -> str:
+def _describe_fields(message: PeerMessage) -> str:  # noqa: PLR0912 - one for each message
     match message:
         case PreVote() | RequestVote():
             is_transfer = isinstance(message, RequestVote) and message.is_transfer
@@ -471,6 +473,10 @@ def _describe_fields(message: PeerMessage) -> str:
             return f"{len(data)} bytes of proposals"
         case ForwardAnswer(data=data):
             return "does not lead" if data is None else f"{len(data)} bytes of answers"
+        case ForwardPlaced(index=index):
+            return f"proposals are in entry {index}"
+        case CommitOffer(index=index):
+            return f"commit up to entry {index} once it is stored"
         case _:  # ReadIndex, ReplicaReport, TimeoutNow
             return ""
 

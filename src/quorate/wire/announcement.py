@@ -81,7 +81,10 @@ LEVELS_WITHOUT_DRAFT = Levels(1, LEVELS.highest)
 COMPARISON = "replica-comparison"
 """The node compares its replica against each `ReplicaReport` (`cluster.comparison`)."""
 
-FEATURES = ("pieces", COMPARISON, "clocks")
+OFFERS = "commit-offers"
+"""The node sends and accepts `CommitOffer` and `ForwardPlaced` (`raft.offers`)."""
+
+FEATURES = ("pieces", COMPARISON, "clocks", OFFERS)
 """The features of this release.
 
 Every accepted peer supports `pieces` (`wire.pieces`) and `clocks` (`wire.clock_message`), but

@@ -68,6 +68,23 @@ QUICK = {
         bounds=(once(TIME_OUT_2), once(by(NODES, "read"))),
         commits=2,
     ),
+    # A follower commits by an offer, perhaps forgets that, and then any server reads.
+    "offers": Scenario(
+        opening=TIME_OUT_1,
+        cut={1, 3},
+        bounds=(once(PROPOSE), once(by([1, 2], "read")), once(CRASH)),
+        slow=FSYNC,
+        has_clients=True,
+        commits=2,
+    ),
+    # An offer arrives after a new leader has replaced the offered entry.
+    "late offer": Scenario(
+        opening=LEADER_1,
+        bounds=(once(PROPOSE), once(TIME_OUT_2)),
+        slow=by([3], "fsync"),
+        has_clients=True,
+        commits=3,
+    ),
     # The leader takes a newer snapshot while it sends one.
     "snapshot transfer": Scenario(
         logs=((1,), (1,), ()),
@@ -138,4 +155,10 @@ DEEP = {
     "two senders": deeper("two senders", once(CRASH)),
     "removal": deeper("removal", slow=FSYNC),
     "addition": deeper("addition", once(SNAPSHOT)),
+    "offers": deeper("offers", once(PROPOSE), commits=3),
+    "offers to both": deeper("offers", cut=set()),
+} | {
+    f"{name} with offers": scenario._replace(has_clients=True)
+    for name, scenario in QUICK.items()
+    if not scenario.has_clients
 }

@@ -82,6 +82,8 @@ class Scenario(NamedTuple):
     slow: tuple[Step, ...] = ()
     """The work that takes a step of its own."""
     settings: Settings = Settings()
+    has_clients: bool = False
+    """Whether all servers have clients, so that followers get commit offers."""
 
 
 class ViolationError(Exception):
@@ -188,7 +190,9 @@ class Exploration:
         for node, log in zip(NODES, scenario.logs, strict=True):
             slow = tuple(step.action for step in scenario.slow if step.node == node)
             durable = durable_state(log=log, term=max(chain([0], *scenario.logs)))
-            servers.append(Server(node, durable, scenario.settings, slow))
+            servers.append(
+                Server(node, durable, scenario.settings, slow, has_clients=scenario.has_clients)
+            )
         left = tuple(bound.times for bound in scenario.bounds)
         state = _State(tuple(map(self._freeze, servers)), left, _number_of(History()), 0)
         for first in scenario.opening:

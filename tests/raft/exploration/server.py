@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 from tests.raft.cluster import Disk
+from tests.raft.exploration.properties import NODES
 
 from quorate.raft.configuration import Member
 from quorate.raft.core import Raft
@@ -45,10 +46,12 @@ class Server:
     Args:
         slow: which of `fsync`, `store_chunk` and `apply` are separate steps. The others happen at
             once.
+        has_clients: whether it makes commit offers, and as a follower asks for them.
     """
 
-    def __init__(self, me, durable, settings, slow):
+    def __init__(self, me, durable, settings, slow, *, has_clients):
         self.me, self.settings, self.slow = me, settings, slow
+        self.has_clients = has_clients
         self.disk = Disk(durable)
         self.boots = 0
         self.crash()
@@ -155,6 +158,10 @@ class Server:
             now=NOW,
             first_request_id=100 * self.boots,
         )
+        if self.has_clients:
+            self.raft.want_commits(is_wanted=True)
+            for node in NODES:
+                self.raft.peer_announced(node, takes_offers=True)
 
     def time_out(self):
         if not self.raft.is_leader:

@@ -9,6 +9,8 @@ from tests.raft.exploration.scenarios import DEEP, QUICK
 from tests.raft.exploration.search import Exploration, ViolationError
 
 from quorate.raft.core import Raft
+from quorate.raft.leader.leader import Leader
+from quorate.raft.offers import Offers
 
 pytestmark = [pytest.mark.interpreted, pytest.mark.long]
 
@@ -39,6 +41,25 @@ def overtaken_snapshot_ignored(patches):
     patches.setattr(Raft, "_install_snapshot", unless_overtaken)
 
 
+def read_index_ignores_offers(patches):
+    patches.setattr(Leader, "read_index", lambda _self, commit_index: commit_index)
+
+
+def offer_used_before_sync(patches):
+    def unsynced(self, commit_index):
+        is_offered = self._log.term_at(self._index) == self._term
+        return max(commit_index, self._index) if is_offered else commit_index
+
+    patches.setattr(Offers, "advanced_commit_index", unsynced)
+
+
+def offer_used_in_later_term(patches):
+    def in_any_term(self, commit_index):
+        return max(commit_index, min(self._index, self._persistence.durable_index))
+
+    patches.setattr(Offers, "advanced_commit_index", in_any_term)
+
+
 NOT_KEPT, NOT_STORED = "acknowledged entries are kept", "a majority has stored"
 UNDONE, STALE, MEMBERS = "no election can undo", "no read is stale", "latest configuration"
 FOUND = [
@@ -57,6 +78,9 @@ FOUND = [
     (raft_plants.reads_without_majority, "reads", STALE),
     (raft_plants.read_confirmed_by_old_answer, "reads", STALE),
     (raft_plants.reads_before_first_commit, "reads", STALE),
+    (read_index_ignores_offers, "offers", STALE),
+    (offer_used_before_sync, "offers", NOT_STORED),
+    (offer_used_in_later_term, "late offer", NOT_STORED),
     (snapshot_plants.snapshot_has_current_term, "snapshot offer", "AssertionError"),
     (snapshot_plants.snapshot_has_commit_index, "snapshot offer", "of what was applied"),
     (snapshot_plants.log_starts_with_wrong_term, "snapshot offer", "no gaps"),

@@ -16,7 +16,9 @@ from quorate.lab.environment.network import ClientEnd
 from quorate.raft.configuration import NodeId
 from quorate.raft.messages import (
     AppendEntriesAnswer,
+    CommitOffer,
     ForwardAnswer,
+    ForwardPlaced,
     InstallSnapshotAnswer,
     PeerMessage,
     PreVoteAnswer,
@@ -38,6 +40,8 @@ _ANSWERS: Final = frozenset(
         ForwardAnswer,
     )
 )
+_NOTICES: Final = frozenset((CommitOffer, ForwardPlaced))
+"""These have no answer, so their calls end at once."""
 MAX_REPORTED_FAILURES: Final = 2
 """How many consecutive failures are reported. After that, the server is probably unreachable."""
 _NO_ANSWER: Final = b""
@@ -109,8 +113,11 @@ class PeerCalls:
         self.received[method] += 1
         self._end_expired_calls()
         sender, message = node_id(arguments[0]), decode_message(arguments[1:])
-        self._open[sender, message.id] = call
-        self._expiries.append((self._tasks.now + _UNANSWERED_US, sender, message.id))
+        if type(message) in _NOTICES:
+            call.set(_NO_ANSWER)
+        else:
+            self._open[sender, message.id] = call
+            self._expiries.append((self._tasks.now + _UNANSWERED_US, sender, message.id))
         self._receive(sender, message)
         return call
 

@@ -18,7 +18,7 @@ import msgspec
 from quorate.codec.batch import decode_batch
 from quorate.lab.environment.costs import Costs
 from quorate.lab.environment.network import ClientEnd
-from quorate.lab.environment.peer_calls import PeerCalls
+from quorate.lab.environment.peer_calls import PeerCalls, node_id
 from quorate.lab.environment.persister import Persister
 from quorate.lab.raft.server import SEGMENT_SIZE, WHOLE_SNAPSHOT, State, open_store
 from quorate.node.node import Node
@@ -135,6 +135,8 @@ class KvServer:
             info=NodeInfo(started_ms=clock.unix_ms),
         )
         """The production node. Tests may inspect it but must not modify it."""
+        for server in range(len(ends)):
+            self.node.replica.peer_announced(node_id(server), takes_offers=True)
         self._driver = MemoryDriver(self.node, store, clock, self.peers.send)
         self._schedule_turn()
 

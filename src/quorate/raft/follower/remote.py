@@ -20,7 +20,7 @@ from typing import Final
 
 from quorate.raft.configuration import NodeId
 from quorate.raft.deadlines import earliest
-from quorate.raft.messages import Forward, ForwardAnswer, ReadIndex, ReadIndexAnswer
+from quorate.raft.messages import Forward, ForwardAnswer, ForwardPlaced, ReadIndex, ReadIndexAnswer
 from quorate.raft.outbox import Outbox
 from quorate.raft.ready import (
     ForwardAnswered,
@@ -146,9 +146,32 @@ class RemoteCalls:
             return []
         if answer.data is None:
             return [ForwardRefused(forwarded.ticket)]
+        self._note_timely_answer(forwarded, now)
+        return [ForwardAnswered(forwarded.ticket, answer.data)]
+
+    def forward_placed(self, message: ForwardPlaced) -> None:
+        """Notes which entry holds a forwarded proposal."""
+        forwarded = self._forwards.get(message.forward_id)
+        if forwarded is not None and forwarded.term == message.term:
+            forwarded.index = message.index
+
+    def take_forward_in(self, *, index: int, term: int, now: int) -> int | None:
+        """Ends the oldest forwarded proposal if this entry holds it, and returns its ticket.
+
+        Later proposals wait for the oldest, so that outcomes keep their order. Call it only while
+        `has_forwards`.
+        """
+        request_id = next(iter(self._forwards))
+        oldest = self._forwards[request_id]
+        if oldest.index != index or oldest.term != term:
+            return None
+        del self._forwards[request_id]
+        self._note_timely_answer(oldest, now)
+        return oldest.ticket
+
+    def _note_timely_answer(self, forwarded: SentForward, now: int) -> None:
         self._last_answer_us = self._took_us(forwarded.expires_at, now)
         self._set_timeout(2 * self._last_answer_us)
-        return [ForwardAnswered(forwarded.ticket, answer.data)]
 
     def expire_forwards(self, leader: NodeId | None, term: int, now: int) -> list[ForwardOutcome]:
         """Returns as lost the proposals that have timed out or went to another leader or term.

@@ -22,14 +22,17 @@ from quorate.raft.leader.spares import Spares
 from quorate.raft.messages import (
     AppendEntries,
     AppendEntriesAnswer,
+    CommitOffer,
+    ForwardPlaced,
     InstallSnapshot,
     InstallSnapshotAnswer,
     SnapshotNeeded,
     TimeoutNow,
 )
+from quorate.raft.offers import Offers
 from quorate.raft.outbox import Outbox
 from quorate.raft.persistence import Persistence
-from quorate.raft.ready import ChunkToSend, FollowerState
+from quorate.raft.ready import ChunkToSend, FollowerState, ForwardedProposal
 from quorate.raft.records import Read
 from quorate.raft.settings import SLOWEST_DISK_BYTES_PER_US, Settings
 
@@ -84,6 +87,7 @@ class Leader:
         settings: timeouts and limits.
         persistence: the log. The leader only appends to it (Raft §5.3).
         outbox: sends the requests.
+        offers: decides what may be offered to a follower.
         now: when this server was elected, in microseconds.
         time_ms: cluster time at the election; 0 if it has paused since the last entry.
         carrying: servers to which a large message is in flight. No request to them counts as lost
@@ -108,6 +112,7 @@ class Leader:
         settings: Settings,
         persistence: Persistence,
         outbox: Outbox,
+        offers: Offers,
         now: int,
         time_ms: int = 0,
         carrying: set[NodeId],
@@ -123,6 +128,8 @@ class Leader:
         self._large_entry_bytes = settings.large_entry_bytes
         self._persistence = persistence
         self._outbox = outbox
+        self._offers = offers
+        self._offered_index = 0  # the highest offer
         self._elected_at = now
         self._last_index_at_election = persistence.log.last_index
         self.lacks_date = time_ms == 0 or persistence.log.lacks_date
@@ -439,11 +446,41 @@ class Leader:
                 self._send_heartbeat(peer, progress, commit_index, now)
         if self.reads.is_under_way:
             self._ask_for_round(commit_index, now)
+        self.offer_commits(commit_index, now)
 
-    def committed(self, now: int) -> None:
+    def offer_commits(self, commit_index: int, now: int) -> None:
+        """Tells followers with clients which entries lack only their own copy (`offers`)."""
+        for peer, progress in self._other_voters:
+            if not progress.has_clients(now) or progress.probing:
+                continue
+            index = min(self._persistence.durable_index, progress.next_index - 1)
+            if (
+                index > progress.commit_index_sent
+                and self._offers.are_possible_with(peer, commit_index)
+                and self._offers.may_offer(
+                    index, match_index=progress.match_index, time_ms=self.time_ms(now)
+                )
+            ):
+                progress.commit_index_sent = index
+                self._offered_index = max(self._offered_index, index)
+                self._outbox.send(peer, CommitOffer(0, self._persistence.current_term, index))
+
+    def place_forward(
+        self, proposal: ForwardedProposal, *, index: int, commit_index: int, now: int
+    ) -> None:
+        """Tells a follower which entry holds its proposals, if it may commit that entry itself."""
+        peer = proposal.origin
+        if self._offers.are_possible_with(peer, commit_index):
+            self._spares.note_clients(peer, self.progress[peer], now)
+            term = self._persistence.current_term
+            self._outbox.send(peer, ForwardPlaced(0, term, proposal.request_id, index))
+
+    def committed(self, commit_index: int, now: int) -> None:
         """Notes that the commit index has advanced."""
         is_quiet, self._committed_at = now >= self._committed_at + QUIET_US, now
         for _, progress in self._followers:
+            if progress.read_index > progress.commit_index_awaited:
+                progress.commit_index_awaited = min(progress.read_index, commit_index)
             if progress.wants_commits:
                 self._notice_at = now if is_quiet else now + COMMIT_NOTICE_US
 
@@ -790,6 +827,10 @@ class Leader:
 
     # ------------------------------------------------------------------ confirming leadership
 
+    def read_index(self, commit_index: int) -> int:
+        """Returns the highest index that any server may have committed in this term."""
+        return max(commit_index, self._offered_index)
+
     def begin_read_round(self, commit_index: int, now: int) -> None:
         """Begins a round for the waiting reads, unless one is in progress.
 
@@ -798,7 +839,7 @@ class Leader:
             now: the current time.
         """
         self.reads.begin(
-            read_index=commit_index,
+            read_index=self.read_index(commit_index),
             first_id=self._outbox.next_id,
             ask_all_at=now + self._heartbeat_interval_us // 10,
         )
@@ -815,12 +856,14 @@ class Leader:
             return False
         return self._configuration.is_majority((self._me, peer))
 
-    def expects_read(self, peer: NodeId, read_index: int, now: int) -> None:
+    def expects_read(self, peer: NodeId, *, read_index: int, commit_index: int, now: int) -> None:
         """Makes sure that a follower with a waiting read soon learns how much is committed."""
         if peer in self.progress:
             progress = self.progress[peer]
-            progress.commit_index_awaited = max(progress.commit_index_awaited, read_index)
-            self._spares.note_read(peer, progress, now)
+            progress.read_index = max(progress.read_index, read_index)
+            awaited = min(read_index, commit_index)  # `committed` raises it further
+            progress.commit_index_awaited = max(progress.commit_index_awaited, awaited)
+            self._spares.note_clients(peer, progress, now)
 
     def take_confirmed_reads(self) -> list[Read]:
         """Returns the reads that may be served at `reads.read_index`."""

@@ -67,8 +67,9 @@ class Progress:
         timed_at: when that request was sent.
         commit_index_sent: the commit index that it will have once everything sent has arrived.
         commit_index_awaited: the commit index that a read or a client of this follower waits for.
+        read_index: the highest read index that it was given, which may not be committed yet.
         wants_commits: whether its last answer asked to learn of each commit promptly.
-        has_reads_until: until when further reads are expected from it, after its last one.
+        has_clients_until: until when further requests of its clients are expected.
         needed_index: the index that a snapshot must cover because the follower has lost its own; 0
             if it has not.
         is_offered_snapshot: whether it is sent a snapshot in addition to the entries.
@@ -97,8 +98,9 @@ class Progress:
         self.timed_at = 0
         self.commit_index_sent = 0
         self.commit_index_awaited = 0
+        self.read_index = 0
         self.wants_commits = False
-        self.has_reads_until = 0
+        self.has_clients_until = 0
         self.needed_index = 0
         self.is_offered_snapshot = False
         self.transfer: SnapshotTransfer | None = None
@@ -123,6 +125,10 @@ class Progress:
     def awaits_commit_index(self) -> bool:
         """Whether the follower waits for a commit index that has not been sent to it."""
         return self.commit_index_sent < self.commit_index_awaited <= self.match_index
+
+    def has_clients(self, now: int) -> bool:
+        """Whether clients of the follower wait for entries, or have done so recently."""
+        return self.wants_commits or now < self.has_clients_until
 
     def may_send(self, max_in_flight: int) -> bool:
         """Whether another AppendEntries with entries may be sent now."""

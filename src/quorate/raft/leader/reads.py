@@ -55,7 +55,7 @@ class ReadRounds:
         """Begins a round for all waiting reads, unless one is in progress.
 
         Args:
-            read_index: the leader's commit index, which covers an entry of its own term.
+            read_index: the result of `Leader.read_index`, which covers an entry of its own term.
             first_id: the id of the leader's next request.
             ask_all_at: when to ask more servers than a majority needs.
         """

@@ -21,7 +21,7 @@ from quorate.raft.configuration import Configuration, NodeId
 from quorate.raft.leader.progress import Progress
 
 PAUSE_US: Final = 200_000
-"""How long batching stops: for all followers after a late commit, and for one after it reads."""
+"""How long batching stops: for all followers after a late commit, and for one with clients."""
 HEAD_START_US: Final = 500
 """A follower with clients that read or wait counts as this much quicker than it is."""
 
@@ -60,17 +60,19 @@ class Spares:
                 return
             unanswered_us = now - progress.timed_at if progress.timed_id else 0
             answer_us = max(progress.answer_time_us, unanswered_us)
-            has_clients = progress.wants_commits or now < progress.has_reads_until
+            has_clients = progress.has_clients(now)
             voters.append((answer_us - HEAD_START_US if has_clients else answer_us, node))
         voters.sort(reverse=True)
         count = len(configuration.voters) - configuration.majority
-        self.nodes = [node for _, node in voters[:count] if now >= followers[node].has_reads_until]
+        self.nodes = [
+            node for _, node in voters[:count] if now >= followers[node].has_clients_until
+        ]
         if self.nodes:
             self.until, self._first_index = now + self._delay_us, index
 
-    def note_read(self, node: NodeId, progress: Progress, now: int) -> None:
-        """Keeps a follower from being spare for a while, because its reads wait for entries."""
-        progress.has_reads_until = now + PAUSE_US
+    def note_clients(self, node: NodeId, progress: Progress, now: int) -> None:
+        """Keeps a follower from being spare for a while, because its clients wait for entries."""
+        progress.has_clients_until = now + PAUSE_US
         if node in self.nodes:
             self.end_period()
 
