@@ -24,6 +24,8 @@ class Rig:
         """How often the proxy has sent one or more requests to a node."""
         self.unreachable = set()
         """The addresses that the proxy cannot connect to."""
+        self.zone = None
+        """The proxy's zone; None if it is near all nodes."""
         self.restart()
         known = KnownCluster(tuple(cluster.addresses))
         self.route = route = Route(known, ClusterPin(), follows_leader=True)
@@ -34,7 +36,8 @@ class Rig:
 
     def _dial(self, address, client):
         self.dialed += 1
-        stream = self.cluster.dial(address, client)
+        dial = self.cluster.dial if self.zone is None else self.cluster.dial_from(self.zone)
+        stream = dial(address, client)
         if address in self.unreachable:
             stream.close()
         return _CountedStream(self, stream)

@@ -25,6 +25,8 @@ from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command,
 CoreT = TypeVar("CoreT", bound=Core)
 OnResult = Callable[[Any], None]
 """Receives the result of a call, or its error."""
+_LOCAL_ROUND_TRIP_US = 100
+"""The distance that a driver reports for a server in its own zone."""
 
 
 class Client(Protocol):
@@ -116,7 +118,7 @@ class SimulatedDriver(Generic[CoreT]):
                 link.stream.close()
             else:
                 link.unanswered += len(requests)
-                link.stream.send_to_server(encode_commands(requests))
+                link.send(encode_commands(requests))
         ended = [(self._pending.pop(outcome.ticket), outcome) for outcome in ready.outcomes]
         for call, outcome in ended:
             call.outcome = outcome
@@ -147,7 +149,8 @@ class SimulatedDriver(Generic[CoreT]):
     # ------------------------------------------------------------------ called by its links
 
     def link_connected(self, number: int) -> None:
-        self.core.connected(number, self._timers.now)
+        distance_us = _LOCAL_ROUND_TRIP_US + 2 * self._links[number].stream.distance_us
+        self.core.connected(number, self._timers.now, (), distance_us)
         self._drain()
 
     def link_received(self, number: int, replies: list[ReceivedReply]) -> None:
@@ -155,7 +158,7 @@ class SimulatedDriver(Generic[CoreT]):
             self.link_lost(number)
             return
         self._links[number].unanswered -= len(replies)
-        self._links[number].take_progress()  # report progress now, and not again at the timer
+        self._links[number].note_reply()
         self.core.progressed(number, self._timers.now)
         for reply in replies:
             self.core.received(number, reply, self._timers.now)
@@ -179,14 +182,23 @@ class _Socket:
         self.unanswered = 0
         self._number = connect.number
         self._driver: SimulatedDriver[Any] | None = driver
-        self._arrived_bytes = 0
+        self._sent_bytes = self._arrived_bytes = self._awaited_bytes = 0
         self._replies = parser
         self.stream = dial(connect.server, self)
 
+    def send(self, data: bytes) -> None:
+        self._sent_bytes += len(data)
+        self.stream.send_to_server(data)
+
+    def note_reply(self) -> None:
+        self._arrived_bytes, self._awaited_bytes = self._sent_bytes, 0
+
     def take_progress(self) -> bool:
-        """Returns whether more request bytes have reached the server since the last call."""
+        """Returns whether more awaited bytes have reached the server, as `RequestBytes` does."""
+        if not self._awaited_bytes and self._arrived_bytes < self._sent_bytes:
+            self._awaited_bytes = self._sent_bytes
         before, self._arrived_bytes = self._arrived_bytes, self.stream.arrived_bytes
-        return self._arrived_bytes > before
+        return before < min(self._arrived_bytes, self._awaited_bytes)
 
     def close(self) -> None:
         """Closes the connection, and reports no further events to the core."""

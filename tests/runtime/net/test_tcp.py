@@ -10,6 +10,7 @@ from quorate.runtime.net.tcp import (
     KEEPALIVE_INTERVAL_S,
     KEEPALIVE_PROBES,
     keep_alive,
+    round_trip_us,
 )
 
 
@@ -28,3 +29,18 @@ def test_accepted_connections_are_probed():
                     (socket.TCP_USER_TIMEOUT, 300_000),
                 ):
                     assert accepted.getsockopt(socket.IPPROTO_TCP, option) == value
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports round trips")
+def test_round_trip_is_known_before_the_server_accepts():
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listening,
+        socket.create_connection(listening.getsockname()) as connection,
+    ):
+        assert round_trip_us(connection) > 0
+
+
+@pytest.mark.parametrize("family", [socket.AF_INET, socket.AF_UNIX])
+def test_unknown_round_trip_is_zero(family):
+    with socket.socket(family) as unconnected:
+        assert round_trip_us(unconnected) == 0

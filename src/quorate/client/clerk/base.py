@@ -34,7 +34,7 @@ from quorate.client.core.feeds.changes import FeedInfo
 from quorate.client.core.settings import ClerkSettings
 from quorate.client.core.urls import parse_urls
 from quorate.client.drivers.dialer import Dialer
-from quorate.client.drivers.notices import outages_at
+from quorate.client.drivers.notices import nearest_at, outages_at
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
@@ -79,7 +79,7 @@ def route_to(
 ) -> tuple[Route, Dialer]:
     """Returns the route and the dialer that all parts of a new Clerk share."""
     route = Route(
-        KnownCluster(servers, outages=outages_at(servers)),
+        KnownCluster(servers, outages=outages_at(servers), nearest=nearest_at(servers)),
         ClusterPin(),
         settings,
         Profile(access.login),

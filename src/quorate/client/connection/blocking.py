@@ -14,7 +14,7 @@ from typing import Any, Final, Protocol
 from mypy_extensions import mypyc_attr
 
 from quorate.client.connection.encryption import Encryption
-from quorate.runtime.net.tcp import RequestBytes, drop_unacknowledged, keep_alive
+from quorate.runtime.net.tcp import RequestBytes, drop_unacknowledged, keep_alive, round_trip_us
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_commands
 
 _REPLY_BYTES: Final = 64 * 1024
@@ -152,6 +152,10 @@ class BlockingConnection:
 
     def fileno(self) -> int:
         return self._socket.fileno()
+
+    def distance_us(self) -> int:
+        """Returns the network's round-trip time to the server; 0 if it is unknown."""
+        return round_trip_us(self._socket)
 
     def queue(self, commands: Iterable[Sequence[bytes]]) -> None:
         """Adds commands for `flush` to send."""

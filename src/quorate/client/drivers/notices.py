@@ -8,6 +8,7 @@ import contextlib
 import logging
 from functools import lru_cache
 
+from quorate.client.core.engine.nearest import NearestNode
 from quorate.client.core.outages import OutageWatch
 
 MAX_KNOWN_CLUSTERS = 1024
@@ -20,6 +21,12 @@ log = logging.getLogger("quorate.client")
 def outages_at(servers: tuple[str, ...]) -> OutageWatch:  # noqa: ARG001 - the key of the cache
     """Returns the `OutageWatch` shared by this process's clients that use these addresses."""
     return OutageWatch()
+
+
+@lru_cache(maxsize=MAX_KNOWN_CLUSTERS)
+def nearest_at(servers: tuple[str, ...]) -> NearestNode:  # noqa: ARG001 - the key of the cache
+    """Returns the `NearestNode` shared by this process's clients that use these addresses."""
+    return NearestNode()
 
 
 def silence_notices() -> None:

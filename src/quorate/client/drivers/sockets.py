@@ -275,7 +275,7 @@ class SocketDriver(ABC, Generic[CoreT]):
         if isinstance(result, Dialed):
             self._connections[number] = result.connection
             self._watch(number, result.connection)
-            core.connected(number, now, result.login)
+            core.connected(number, now, result.login, result.connection.distance_us())
         else:
             problem = self._dialer.lasting_problem(result)
             reason = problem or getattr(result, "strerror", None) or str(result)

@@ -15,7 +15,7 @@ import redis.asyncio
 
 from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.route import KnownCluster
-from quorate.client.drivers.notices import MAX_KNOWN_CLUSTERS, outages_at
+from quorate.client.drivers.notices import MAX_KNOWN_CLUSTERS, nearest_at, outages_at
 from quorate.client.redis_py.copied_options import PoolOptions, unpacked
 from quorate.protocol.addresses import address_texts, is_bare_port, parse_servers
 from quorate.runtime.clock import wall_clock_ms
@@ -165,7 +165,9 @@ def _with_port(host: str, port: int) -> str:
 
 @lru_cache(maxsize=MAX_KNOWN_CLUSTERS)
 def _known_cluster(given: tuple[str, ...]) -> KnownCluster:
-    return KnownCluster(given, outages=outages_at(given), read_date_ms=wall_clock_ms)
+    return KnownCluster(
+        given, outages=outages_at(given), nearest=nearest_at(given), read_date_ms=wall_clock_ms
+    )
 
 
 os.register_at_fork(

@@ -38,6 +38,19 @@ def leader(context: NodeContext) -> Reply:
 
 
 @DISCOVERY.command(
+    "QUORATE.DIRECT",
+    "loading stale",
+    "Whether this node answers as quickly as the leader.",
+    Trait.NO_RULE,
+)
+def direct(context: NodeContext) -> Reply:
+    replica = context.node.replica
+    if context.node.turn.outage_error or context.part(Overview).serving.reason_not_to_serve:
+        return 0
+    return int(replica.raft.is_leader or replica.saves_round_trip(context.now))
+
+
+@DISCOVERY.command(
     "QUORATE.SERVERS", "loading stale", "The members' client addresses.", Trait.NO_RULE
 )
 def servers(context: NodeContext) -> Reply:

@@ -4,7 +4,8 @@
   own invalidations, but on links that the proxy may read later. Any other node has sent its
   invalidations by the time it answers a `PING` sent after the write.
 * **A cache leaves a node that delays writes**, as if that node had failed. The cache is emptied, so
-  it needs no more invalidations from there. It then moves, or its client has to reconnect.
+  it needs no more invalidations from there. It then moves, or its client has to reconnect. If it
+  can, a cache also follows the writes to a near node, so that they need not wait for a distant one.
 * **A client-side cache gets invalidations for the keys that its writes read.** Writes use the
   shared link, which provides a session but no tracking. The keys that a script or transaction reads
   are therefore first read on the pinned link. Where that is impossible, the reply is followed by an
@@ -117,6 +118,7 @@ def wait_for_invalidations(
         for cache, pin in caches.items()
         if pin.core.current_server != server
     }
+    near_node = client.shared.links.route.cluster.nearest.node
     for pin, _ in awaited.values():
         pin.wake()
     while silent := [
@@ -130,7 +132,8 @@ def wait_for_invalidations(
         is_overdue = deadline is not None and now >= deadline + blocked_us
         for pin in silent:
             delay_us = pin.core.delay_us(now)
-            if delay_us >= MOVE_AFTER_US and server is not None and pin.core.is_plain_cache:
+            should_move = delay_us >= MOVE_AFTER_US or server == near_node
+            if should_move and server is not None and pin.core.is_plain_cache:
                 pin.move_cache(server)
             elif delay_us >= CLOSE_AFTER_US or is_overdue:
                 pin.end()

@@ -21,6 +21,8 @@ KEEPALIVE_INTERVAL_S = 30
 """The pause between two probes."""
 KEEPALIVE_PROBES = 9
 """The number of unanswered probes that closes the connection: 5 minutes of silence in total."""
+_MIN_RTT = struct.Struct("148xi")
+"""`tcpi_min_rtt` in `struct tcp_info` (linux/tcp.h). It is -1 before the first measurement."""
 
 if sys.platform == "darwin":
     _IDLE = socket.TCP_KEEPALIVE
@@ -75,6 +77,15 @@ def acknowledge_now(connection: socket.socket) -> None:
     """Makes Linux acknowledge received data at once, not with an answer or after 40 ms."""
     if sys.platform == "linux":
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+
+
+def round_trip_us(connection: socket.socket) -> int:
+    """Returns the shortest round trip that Linux has seen on a connection; 0 if it is unknown."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError, struct.error):  # not TCP, or an emulated kernel
+            info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _MIN_RTT.size)
+            return max(0, int(_MIN_RTT.unpack(info)[0]))
+    return 0
 
 
 class SentBytes:

@@ -39,8 +39,6 @@ class Loss(enum.Enum):
     LEADER_AND_FOLLOWER_KILLED = ("the leader and a follower are killed", 300_000)
     LEADER_KILLED = ("the leader is killed", 0)
     LEADER_FROZEN = ("the leader is frozen", 0)
-    """The Clerk takes no part. A simulated socket counts each further request as progress, so the
-    Clerk would stay on the frozen node. A real socket does not (`RequestBytes`)."""
 
     def __init__(self, text: str, known_after_us: int) -> None:
         self.text = text
@@ -74,8 +72,7 @@ class LostMajority:
             Loss.LEADER_AND_FOLLOWER_KILLED: [leader, other],
         }.get(self._loss, [leader])
         for route in ("link", "clerk", "follower" if leader in victims else "leader"):
-            if route != "clerk" or self._loss is not Loss.LEADER_FROZEN:
-                self._write(route)
+            self._write(route)
         cluster.scheduler.at(self._lost_at, partial(self._strike, victims))
         self._routes.run(self._ends_at - cluster.now)
         for server in victims:

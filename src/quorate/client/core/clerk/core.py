@@ -290,10 +290,12 @@ class ClerkCore:
         """Whether a connection is being opened, which includes its handshake."""
         return self._connections.is_connecting
 
-    def connected(self, connection: int, now: int, login: Arguments = ()) -> None:
+    def connected(
+        self, connection: int, now: int, login: Arguments = (), distance_us: int = 0
+    ) -> None:
         """Reports that a connection was made."""
         self._now = now
-        self._connections.connected(connection, now, login)
+        self._connections.connected(connection, now, login, distance_us)
 
     def connection_lost(
         self, connection: int, now: int, reason: str = "", *, is_tls_problem: bool = False

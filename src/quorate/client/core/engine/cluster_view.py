@@ -35,6 +35,7 @@ class ClusterQuery:
 
 IDENTITY_QUERY: Final = ClusterQuery(IDENTITY_COMMAND)
 LEADER_QUERY: Final = ClusterQuery(b"QUORATE.LEADER")
+DIRECT_QUERY: Final = ClusterQuery(b"QUORATE.DIRECT")
 SERVERS_QUERY: Final = ClusterQuery(b"QUORATE.SERVERS")
 USER_QUERY: Final = ClusterQuery(b"QUORATE.CLUSTER")
 """Asks for the connection's user and for the members. Only nodes with batch sessions support it."""
@@ -64,6 +65,8 @@ class ClusterView:
         self.needs_batches = needs_batches
         self.user = b""
         """The user that the core's connections are logged in as."""
+        self.leader: str | None = None
+        """The leader that a node has named last."""
         self._route = route
         self._servers = servers
         self._cluster_search = cluster_search
@@ -76,6 +79,8 @@ class ClusterView:
         """The shared member list, when this core last read or wrote it."""
         self._seen_choice = ""
         """The shared choice of a node, when this core last read or wrote it."""
+        self._seen_near: str | None = None
+        """The near node, when `best_node` last read it."""
 
     # ------------------------------------------------------------------ what to ask
 
@@ -135,11 +140,22 @@ class ClusterView:
 
     # ------------------------------------------------------------------ the leader and the members
 
-    def learn_leader(self, leader: str | None, *, at: str) -> bool:
-        """Records the leader that the node `at` has named; returns whether to connect to it."""
-        if leader == at:
+    @property
+    def has_near_node_changed(self) -> bool:
+        return self._seen_near != self._route.cluster.nearest.node
+
+    def best_node(self, leader: str | None) -> str | None:
+        """Records the leader that a node has named; returns it, or the near node in its place."""
+        self.leader = leader
+        near = self._seen_near = self._route.cluster.nearest.node
+        is_usable = self._route.follows_leader and near in self._servers.members.addresses
+        return near if is_usable and leader is not None else leader
+
+    def learn_best_node(self, best: str | None, *, at: str) -> bool:
+        """Records the `best_node` according to the node `at`; returns whether to connect to it."""
+        if best == at:
             self._route.cluster.missed_leader = None
-        return self._route.follows_leader and self._servers.learn_leader(leader, at=at)
+        return self._route.follows_leader and self._servers.learn_leader(best, at=at)
 
     def learn_members(self, query: ClusterQuery, reply: ReceivedReply, *, at: str) -> bool:
         """Records the reply to `SERVERS_QUERY` or `USER_QUERY` from the node `at`.
@@ -186,7 +202,7 @@ class ClusterView:
             self._route.cluster.missed_leader = None
         if self._route.follows_leader:
             self._route.cluster.leader = server
-        if not (is_leader and self._route.follows_leader):
+        if not (is_leader and self._route.follows_leader) or server == self._seen_near:
             self._route.cluster.preferred = server
 
     def share_failure(self, server: str) -> None:

@@ -6,13 +6,15 @@ delegates everything else:
 - `NodeSearch` connects to nodes, runs a `Handshake` with each, and chooses one.
 - `SilenceMonitor` times the replies, probes a silent node, and decides when to hedge.
 - `ClusterView` learns the cluster's identity, members and leader, from nodes and from other cores.
+- `NearestNode`, which the cores share, may put a nearby follower in the leader's place.
 - `ServerChoice` orders the nodes for the search, and computes the backoff.
 - `FailureLog` turns failures into error messages, warnings and denials.
 - `DriverOrders` collects the I/O for the driver.
 
 None of them calls back: they return what `ServerConnections` has to do. Each open connection has
 exactly one owner. An attempt belongs to the search, a probe belongs to the monitor, and a
-connection that the search has chosen belongs to this module.
+connection that the search has chosen belongs to this module. So does a connection that only
+measures a distance.
 
 The engine sends and interprets its own cluster queries. It does not know what other requests mean,
 and never retries them. It returns unanswered requests to the core, which knows what is safe.
@@ -25,6 +27,7 @@ from typing import Any, Final
 
 from quorate.client.core.engine.cluster_pin import ClusterSearch
 from quorate.client.core.engine.cluster_view import (
+    DIRECT_QUERY,
     IDENTITY_QUERY,
     LEADER_QUERY,
     ClusterQuery,
@@ -34,6 +37,7 @@ from quorate.client.core.engine.cluster_view import (
 from quorate.client.core.engine.deadlines import NEVER
 from quorate.client.core.engine.failures import FailureLog
 from quorate.client.core.engine.interface import Arguments, CallOutcome, ClerkReady
+from quorate.client.core.engine.nearest import REVIEW_US
 from quorate.client.core.engine.orders import DriverOrders
 from quorate.client.core.engine.route import Profile, Route, address_or_none
 from quorate.client.core.engine.search import Candidate, ChosenNode, NodeSearch
@@ -51,7 +55,9 @@ _OF_OUTAGES: Final = (Meaning.TRY_ELSEWHERE, Meaning.UNKNOWN)
 class _ServingConnection:
     """A connection that the search has chosen, and that carries requests."""
 
-    def __init__(self, chosen: ChosenNode, timer: ReplyTimer, now: int) -> None:
+    def __init__(
+        self, chosen: ChosenNode, timer: ReplyTimer, now: int, leader_check_us: int
+    ) -> None:
         self.number = chosen.number
         self.server = chosen.server
         self.timer = timer
@@ -59,6 +65,8 @@ class _ServingConnection:
         """The requests and cluster queries whose replies are due, in the order sent."""
         self.queried_at = now
         """When the node was last asked for the members and the leader."""
+        self.review_at = now + min(REVIEW_US, leader_check_us)
+        """When the next request is followed by a review of the choice of this node."""
         self.knows_leader = chosen.knows_leader
         """Whether the node named a leader when it was last asked."""
         self.is_untested_leader = chosen.is_leader
@@ -97,6 +105,10 @@ class ServerConnections:
         """Whether the current node leads, or has answered a request that needs the cluster."""
         self._settings = route.settings
         self._may_hedge = route.hedges
+        self._follows_leader = route.follows_leader
+        self._nearest = route.cluster.nearest
+        self._measuring: dict[int, str] = {}
+        """The nodes that are dialed only to measure their distances, by connection number."""
         self._current: _ServingConnection | None = None
         self._serving: dict[int, _ServingConnection] = {}
         """The current connection and the draining ones, by connection number."""
@@ -195,10 +207,44 @@ class ServerConnections:
         self.send_alone(request, arguments, now)
         current = self._current
         assert current is not None
+        if now >= current.review_at:
+            self._review(current, now)
+
+    def _review(self, current: _ServingConnection, now: int) -> None:
+        """Sends the cluster queries that are due, and looks for a nearer node."""
+        queries: list[ClusterQuery] = []
+        if self._follows_leader:
+            self._look_for_near_node(now)
+            if current.server == self._nearest.node and self._nearest.take_check(now):
+                queries = [DIRECT_QUERY, LEADER_QUERY]
+            elif self._view.has_near_node_changed:
+                queries = [LEADER_QUERY]
         if now - current.queried_at >= self._settings.leader_check_us:
             current.queried_at = now
-            for query in self._view.periodic_queries():
-                self.send_alone(query, query.arguments(), now)
+            queries += self._view.periodic_queries()
+        for query in queries:
+            self.send_alone(query, query.arguments(), now)
+        current.review_at = min(
+            now + REVIEW_US, current.queried_at + self._settings.leader_check_us
+        )
+
+    def _look_for_near_node(self, now: int) -> None:
+        nearest, leader, members = self._nearest, self._view.leader, self._servers.members.addresses
+        if leader is None or not members:
+            return
+        nearest.reconsider(members, leader, now)
+        if not nearest.is_far(leader) or self._search.has_attempts:
+            return
+        for server in members:
+            self._measure(server, now)
+        server_on_trial = nearest.take_trial(members, leader, now)
+        if server_on_trial is not None:
+            self._is_steady = False
+            self._search.try_near_node(server_on_trial, now)
+
+    def _measure(self, server: str, now: int) -> None:
+        if server not in self._measuring.values() and self._nearest.take_measurement(server, now):
+            self._measuring[self._orders.connect(server)] = server
 
     def send_alone(self, request: object, arguments: Arguments, now: int) -> None:
         """Sends a request without cluster queries, which a subscribed connection would reject."""
@@ -226,16 +272,27 @@ class ServerConnections:
 
     # ------------------------------------------------------------------ the driver's events
 
-    def connected(self, number: int, now: int, login: Arguments) -> None:
+    def connected(self, number: int, now: int, login: Arguments, distance_us: int) -> None:
         """Handles a new connection. `login` is used unless the profile has one."""
+        server = self._measuring.get(number) or self._search.server_of(number)
+        if server is not None and distance_us:
+            self._nearest.note_distance(server, distance_us, now)
+        if number in self._measuring:
+            self._measure(self._end_measurement(number), now)
         login = self.profile.login or login
         self._silence.connected(number, login)
         self._search.connected(number, login, self.profile, now)
+
+    def _end_measurement(self, number: int) -> str:
+        self._orders.close(number)
+        return self._measuring.pop(number)
 
     def lost(self, number: int, now: int, reason: str, *, is_tls_problem: bool) -> Unanswered:
         """Handles a connection that has ended or could not be made."""
         connection = self._serving.get(number)
         if connection is None:
+            if number in self._measuring:
+                self._end_measurement(number)
             self._silence.lost(number)
             self._use(self._search.lost(number, reason, now, is_tls_problem=is_tls_problem), now)
             return ()
@@ -287,10 +344,13 @@ class ServerConnections:
         if query is IDENTITY_QUERY:
             if (objection := self._view.recheck_identity(reply)) is not None:
                 self._mark_failed(connection, objection, now)
+        elif query is DIRECT_QUERY:
+            self._nearest.note_answer(connection.server, now, is_direct=reply == 1)
         elif query is LEADER_QUERY:
             leader = leader_in(reply)
             connection.knows_leader = leader is not None
-            should_move = self._view.learn_leader(leader, at=connection.server)
+            best = self._view.best_node(leader)
+            should_move = self._view.learn_best_node(best, at=connection.server)
             if should_move and connection is self._current:
                 self._is_steady = False
                 self._search.connect_to_leader(now)  # the current node serves in the meantime
@@ -502,6 +562,8 @@ class ServerConnections:
         unanswered: list[Any] = []
         for connection in list(self._serving.values()):
             unanswered += self._remove(connection)
+        for number in list(self._measuring):
+            self._end_measurement(number)
         self._search.cancel_attempts()
         self._silence.close_finished_probes()  # all of them, because their timers have stopped
         return unanswered
@@ -510,7 +572,8 @@ class ServerConnections:
         """Makes the node that the search has chosen, if any, the current one."""
         if chosen is not None:
             timer = ReplyTimer(chosen.server, self._settings.rested_timeout_us, now)
-            self._current = self._serving[chosen.number] = _ServingConnection(chosen, timer, now)
+            connection = _ServingConnection(chosen, timer, now, self._settings.leader_check_us)
+            self._current = self._serving[chosen.number] = connection
             self.has_served, self._follows_failure = chosen.is_leader, self._failures.count > 0
 
     def _resume_search(self, next_attempt_at: int | None) -> None:
@@ -524,6 +587,7 @@ class ServerConnections:
 
     def _mark_failed(self, connection: _ServingConnection, failure: str, now: int) -> None:
         connection.is_failed = True
+        self._nearest.drop(connection.server, now)
         self._servers.mark_failed()
         self.note_failure(connection.server, failure, now)
 

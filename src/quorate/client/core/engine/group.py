@@ -60,9 +60,11 @@ class CoreGroup:
     def is_connecting(self) -> bool:
         return any(member.is_connecting for member in self._members.values())
 
-    def connected(self, connection: int, now: int, login: Arguments = ()) -> None:
+    def connected(
+        self, connection: int, now: int, login: Arguments = (), distance_us: int = 0
+    ) -> None:
         for member, number in self._owners(connection):
-            member.connected(number, now, login)
+            member.connected(number, now, login, distance_us)
 
     def connection_lost(
         self, connection: int, now: int, reason: str = "", *, is_tls_problem: bool = False

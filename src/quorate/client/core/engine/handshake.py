@@ -4,7 +4,8 @@ The client sends the whole handshake at once, so it normally takes one round tri
 
 1. The *setup*: the login and the other commands of the `Profile`.
 2. The identity query, which asks which cluster the node belongs to (see `cluster_pin`).
-3. The query for the members, the command in `Route.required`, and the query for the leader.
+3. The query for the members, the command in `Route.required`, and the query for the leader. A
+   nearby follower is also asked whether it answers directly (see `nearest`).
 
 No request of the application is sent before the handshake is complete. If the login failed, the
 node would execute such a request as the default user.
@@ -18,6 +19,7 @@ from typing import Final, NamedTuple
 
 from quorate.client.core.engine.cluster_pin import HAS_NO_DATA
 from quorate.client.core.engine.cluster_view import (
+    DIRECT_QUERY,
     IDENTITY_QUERY,
     LEADER_QUERY,
     USER_QUERY,
@@ -100,6 +102,8 @@ class Handshake:
             # It follows the query for the members, so the client learns them even from a node
             # that rejects this command.
             self._queries.insert(len(self._queries) - 1, self._required)
+        if server in {route.cluster.nearest.node, route.cluster.nearest.on_trial}:
+            self._queries.insert(len(self._queries) - 1, DIRECT_QUERY)
 
     @property
     def stage(self) -> HandshakeStage:
@@ -123,7 +127,7 @@ class Handshake:
         if stage is HandshakeStage.IDENTITY:
             self._queries.popleft()
             return self._identity_answered(reply, now)
-        return self._routing_answered(self._queries.popleft(), reply)
+        return self._routing_answered(self._queries.popleft(), reply, now)
 
     def _setup_answered(self, command: Arguments, reply: ReceivedReply) -> HandshakeEvent:
         if not isinstance(reply, ErrorReply):
@@ -149,9 +153,14 @@ class Handshake:
             return self._unsuitable(reason, f"{self._server}: {reason}. {advice}")
         return HandshakeFailed(str(reply))
 
-    def _routing_answered(self, query: ClusterQuery, reply: ReceivedReply) -> HandshakeEvent:
+    def _routing_answered(
+        self, query: ClusterQuery, reply: ReceivedReply, now: int
+    ) -> HandshakeEvent:
         if query is LEADER_QUERY:
             return HandshakeComplete(leader_in(reply), self._is_removed)
+        if query is DIRECT_QUERY:
+            self._route.cluster.nearest.note_answer(self._server, now, is_direct=reply == 1)
+            return None
         if query is self._required:
             if isinstance(reply, ErrorReply):
                 return HandshakeFailed(str(reply), CommandError(f"{self._server}: {reply}"))

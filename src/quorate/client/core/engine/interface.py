@@ -61,8 +61,13 @@ class Core(Protocol):
     def is_connecting(self) -> bool:
         """Whether a connection is being opened, which includes its handshake."""
 
-    def connected(self, connection: int, now: int, login: Arguments = ()) -> None:
-        """Reports a new connection. `login` is used unless the route has one."""
+    def connected(
+        self, connection: int, now: int, login: Arguments = (), distance_us: int = 0
+    ) -> None:
+        """Reports a new connection. `login` is used unless the route has one.
+
+        `distance_us` is the network's round-trip time to the node; 0 if it is unknown.
+        """
 
     def connection_lost(
         self, connection: int, now: int, reason: str = "", *, is_tls_problem: bool = False

@@ -15,6 +15,7 @@ import msgspec
 
 from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.interface import Arguments
+from quorate.client.core.engine.nearest import NearestNode
 from quorate.client.core.outages import OutageWatch
 from quorate.client.core.settings import ClerkSettings
 from quorate.protocol.addresses import parse_address
@@ -80,12 +81,14 @@ class KnownCluster:
         given: tuple[str, ...],
         *,
         outages: OutageWatch | None = None,
+        nearest: NearestNode | None = None,
         read_date_ms: Callable[[], int] = lambda: 0,
     ) -> None:
         assert given, "parse_servers refuses an empty list"
         self.read_date_ms = read_date_ms
         """Returns the Unix time, which only `late_replies` needs."""
         self.outages = outages or OutageWatch()
+        self.nearest = nearest or NearestNode()
         self.given = given
         self.members = MemberList()
         self.preferred = given[0]
@@ -193,7 +196,7 @@ class Route(NamedTuple):
     settings: ClerkSettings = ClerkSettings()
     profile: Profile = Profile()
     follows_leader: bool = False
-    """Whether to prefer the leader, or to use the first node that answers."""
+    """Whether to prefer the leader or the near node, or to use the first node that answers."""
     may_move: bool = True
     """Whether a leader that answers late takes over. If False, use only `send_alone`."""
     hedges: bool = True

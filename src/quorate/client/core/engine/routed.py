@@ -35,9 +35,11 @@ class RoutedCore(ABC):
     def current_server(self) -> str | None:
         return self._connections.current_server
 
-    def connected(self, connection: int, now: int, login: Arguments = ()) -> None:
+    def connected(
+        self, connection: int, now: int, login: Arguments = (), distance_us: int = 0
+    ) -> None:
         self._now = now
-        self._connections.connected(connection, now, login)
+        self._connections.connected(connection, now, login, distance_us)
 
     def connection_lost(
         self, connection: int, now: int, reason: str = "", *, is_tls_problem: bool = False

@@ -16,6 +16,8 @@ another node as the leader, the search connects to the leader too. The first nod
 *standby* for `leader_delay_us`, so that the leader can answer first. If the leader answers later,
 it takes over at that time, if the route `may_move`.
 
+If the process has a *near node* (see `nearest`), that node takes the leader's place in all of this.
+
 The leader's address may be unreachable from here, and an application may create a core for each
 request. So once a core has waited in vain, no search waits for that *missed leader* or connects to
 it. A core that lives until its periodic leader query still tries it, while its node keeps serving.
@@ -97,7 +99,7 @@ class ChosenNode(NamedTuple):
     number: int
     server: str
     is_leader: bool
-    """Whether the node was named as the leader, by itself or by another node."""
+    """Whether the node was named as the leader, or is the near node that replaces it."""
     knows_leader: bool
 
 
@@ -154,6 +156,10 @@ class NodeSearch:
         attempts = self._attempts.values()
         return [each.server for each in attempts if each.state is not _Waiting.STANDBY]
 
+    def server_of(self, number: int) -> str | None:
+        """Returns the node of an attempt; None for a connection of another owner."""
+        return self._attempts[number].server if number in self._attempts else None
+
     # ------------------------------------------------------------------ starting attempts
 
     def resume(self, next_attempt_at: int | None) -> None:
@@ -173,6 +179,10 @@ class NodeSearch:
         """Connects to the leader that a node has just named, unless such an attempt exists."""
         if not any(attempt.purpose is Purpose.LEADER for attempt in self._attempts.values()):
             self._try_next_node(now)
+
+    def try_near_node(self, server: str, now: int) -> None:
+        """Connects to a follower on trial, which takes over if it becomes the near node."""
+        self._connect(server, Purpose.LEADER, now)
 
     def hedge(self, now: int, *, silent: str, preferred: str | None) -> None:
         """Opens a hedged connection, if a node other than the silent one is available."""
@@ -304,13 +314,14 @@ class NodeSearch:
             self._failures.note_cluster_missing(attempt.server, now)
             self._next_attempt_at = now + self._servers.next_wait_us()
             return None
-        leads = candidate.leader == candidate.server
+        best = self._view.best_node(candidate.leader)
+        leads = best == candidate.server
         if leads:
             attempt.purpose = Purpose.LEADER
         if self._is_active and standby is None:
-            is_missed = not leads and candidate.leader == self._route.cluster.missed_leader
-            if not is_missed and self._view.learn_leader(candidate.leader, at=candidate.server):
-                self._stand_by(attempt, candidate, now)
+            is_missed = not leads and best == self._route.cluster.missed_leader
+            if not is_missed and self._view.learn_best_node(best, at=candidate.server):
+                self._stand_by(attempt, candidate, best, now)
                 return None
             return self.accept(candidate)
         if leads:
@@ -338,8 +349,10 @@ class NodeSearch:
                 return attempt
         return None
 
-    def _stand_by(self, attempt: _Attempt, candidate: Candidate, now: int) -> None:
-        attempt.state, attempt.awaited_leader = _Waiting.STANDBY, candidate.leader
+    def _stand_by(
+        self, attempt: _Attempt, candidate: Candidate, best: str | None, now: int
+    ) -> None:
+        attempt.state, attempt.awaited_leader = _Waiting.STANDBY, best
         attempt.purpose = Purpose.ROUND_ROBIN  # even if another node has named it as the leader
         # A slow network link or a busy client delays the leader's handshake as much as this one.
         delay_us = self._route.settings.leader_delay_us
@@ -388,6 +401,7 @@ class NodeSearch:
         self._close(attempt)
         if rejection is None:
             self._failures.note_cluster_missing(server, now)
+            self._route.cluster.nearest.drop(server, now)
         if attempt.purpose is Purpose.LEADER:
             self._servers.mark_leader_unreachable(server)
         self._servers.mark_unreachable(server)
