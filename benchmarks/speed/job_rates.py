@@ -1,13 +1,19 @@
 """Measures job queues in the recommended setup, beside Redis with Sentinel and PostgreSQL.
 
     python -m benchmarks.speed.job_rates [--rounds 6] [--seconds 1.5] [--against COMMIT|DIRECTORY]
-        [--beside Redis|PostgreSQL] [--directory build/run/job-rates] [celery celery-backlog ...]
+        [--beside Redis|PostgreSQL] [--zones] [--directory build/run/job-rates]
+        [celery celery-backlog ...]
 
 Each server and the application have their own network namespace, with a round trip of 1 ms between
 any two. Celery uses `quorate.celery`, except in `celery-proxy`. That row and the other libraries
 use a proxy on the application's host. Their list of nodes starts with a follower. With `--against`,
 another version of the nodes, the proxy and `quorate.celery` (since 0.7.0) replaces Redis and
 PostgreSQL, unless `--beside` keeps them. The logs stay in the directory.
+
+With `--zones`, the producer shares a zone with one of Quorate's followers, and the workers with the
+other. Each has its own host and proxy, and packets within a zone are not delayed. Both get the same
+list of nodes. Redis and PostgreSQL are measured as before: applications use only their primary,
+which is in another zone, like Quorate's leader.
 
 Jobs do nothing. All systems for one library run together, and take turns. They get the same batch
 of jobs, which takes the slowest system about `--seconds`. A turn measures:
@@ -100,6 +106,8 @@ LONE_JOBS_PER_S = 20
 """The number of latency samples in a turn, for each of its `--seconds`."""
 COUNTDOWN_FACTOR = 3
 """The countdown lasts as long as this many batches, so that jobs are taken before they are due."""
+IN_ZONES = " in zones"
+"""Follows the library's name in a row, because the manual's rows need unique names."""
 
 
 _CELERY = f"{rates.__name__}.celery_application"
@@ -219,9 +227,10 @@ def measure(
                     each.measure_latency(math.ceil(LONE_JOBS_PER_S * seconds))
                 if f"{name}-backlog" in arguments.rows:
                     each.measure_backlog(count)
+    name = f"{library.name}{IN_ZONES if arguments.zones else ''}"
     rows = {
-        library.name: [each.result for each in deployments],
-        f"{library.name}, backlog": [each.backlog_result for each in deployments],
+        name: [each.result for each in deployments],
+        f"{name}, backlog": [each.backlog_result for each in deployments],
     }
     return {title: results for title, results in rows.items() if results[0].relay_cores}
 
@@ -297,9 +306,13 @@ def format_tables(results: dict[str, list[Result]]) -> str:
     return "\n\n".join(tables)
 
 
-def choose_backends(library: Library, against: str | None, beside: Sequence[str]) -> list[Backend]:
+def choose_backends(
+    library: Library, against: str | None, beside: Sequence[str], *, has_zones: bool
+) -> list[Backend]:
     others = [kind() for kind in library.others if kind.name in beside or not (beside or against)]
-    return [Quorate(), *others, *([Quorate(against)] if against else [])]
+    if against:
+        others.append(Quorate(against, has_zones=has_zones))
+    return [Quorate(has_zones=has_zones), *others]
 
 
 def main() -> None:
@@ -313,6 +326,9 @@ def main() -> None:
         choices=(Redis.name, Postgres.name),
         help="compare with this system (default: both, or neither with --against)",
     )
+    parser.add_argument(
+        "--zones", action="store_true", help="put the applications in the followers' zones"
+    )
     parser.add_argument("--rounds", type=int, default=6)
     parser.add_argument("--seconds", type=float, default=1.5, help="rough duration of a batch")
     parser.add_argument("--directory", type=Path, default=OUTPUT / "run/job-rates")
@@ -322,7 +338,9 @@ def main() -> None:
     if arguments.rounds < 2:
         parser.error("an interval needs at least two --rounds")
     backends = {
-        name: choose_backends(LIBRARIES[name], arguments.against, arguments.beside)
+        name: choose_backends(
+            LIBRARIES[name], arguments.against, arguments.beside, has_zones=arguments.zones
+        )
         for name in (row.removesuffix("-backlog") for row in arguments.rows)
     }
     exit_if_impossible()

@@ -1,5 +1,7 @@
 """The benchmark of job queues: its relay delays packets, and its applications run their jobs."""
 
+from functools import partial
+
 import pytest
 from benchmarks.figures import BLOCK, PAGE
 from benchmarks.harness.delay import Relay, find_ping
@@ -9,7 +11,13 @@ from benchmarks.harness.jobs.rates.systems import Postgres, Quorate
 from benchmarks.harness.networks.hosts import why_impossible
 from benchmarks.harness.systems.system import NotInstalledError
 from benchmarks.harness.tables import read_cells
-from benchmarks.speed.job_rates import LIBRARIES, check_installed, choose_backends, format_tables
+from benchmarks.speed.job_rates import (
+    IN_ZONES,
+    LIBRARIES,
+    check_installed,
+    choose_backends,
+    format_tables,
+)
 
 
 def result_of(system, sample, load="batch"):
@@ -29,7 +37,8 @@ def test_tables_have_the_cells_of_the_manual():
             *(result_of(other.name, 4, library.load) for other in library.others),
         ]
         for library in LIBRARIES.values()
-        for title in (f"{library.name}, backlog", library.name)
+        for name in (library.name, library.name + IN_ZONES)
+        for title in (f"{name}, backlog", name)
     }
     results["Celery, backlog"][0].latencies_ms.clear()
     printed = read_cells(format_tables(results) + "\n")
@@ -63,7 +72,7 @@ def test_only_versions_of_quorate_have_log_entries():
     ],
 )
 def test_options_choose_the_other_systems(against, beside, others):
-    backends = choose_backends(LIBRARIES["bullmq-1"], against, beside)
+    backends = choose_backends(LIBRARIES["bullmq-1"], against, beside, has_zones=False)
     assert [each.name for each in backends] == ["Quorate", *others]
 
 
@@ -77,15 +86,20 @@ def test_slow_or_busy_relay_is_reported(round_trip_ms, cores, is_limiting):
 
 @pytest.mark.machines
 @pytest.mark.usefixtures("_needs_compiler")
-def test_relay_delays_packets(new_network):
+def test_relay_delays_packets_unless_their_hosts_are_joined(new_network):
     try:
         find_ping()
     except NotInstalledError as error:
         pytest.skip(str(error))
-    round_trips_ms = []
-    with Relay(new_network(3), round_trip_ms=10).pinging(round_trips_ms):
+    network, round_trips_ms = new_network(3), []
+    _, near, last = network.hosts
+    relay = Relay(network, round_trip_ms=10)
+    network.join(last, near)
+    with relay.pinging(round_trips_ms):
         pass
     assert min(round_trips_ms) >= 10
+    network.switch.configure(f"ip link set {near.name} down")
+    assert last.run(find_ping(), "-c1", near.address).returncode == 0
 
 
 def deployed_or_skipped(name, system, directory):
@@ -109,6 +123,7 @@ def deployed_or_skipped(name, system, directory):
         ("celery-proxy", Quorate),
         ("rq", Quorate),
         ("sidekiq", Quorate),
+        ("sidekiq", partial(Quorate, has_zones=True)),
         ("bullmq-32", Quorate),
         ("bullmq-32", Postgres),
     ],
@@ -122,7 +137,7 @@ def test_library_runs_its_jobs_through_the_relay(name, system, tmp_path):
     assert min(deployment.result.latencies_ms) >= ROUND_TRIP_MS
     assert deployment.result.servers_us[0] > 0
     assert deployment.backlog_result.servers_us[0] > 0
-    assert (deployment.backlog_result.log_entries[0] > 0) is (system is Quorate)
+    assert (deployment.backlog_result.log_entries[0] > 0) is (system is not Postgres)
 
 
 @pytest.mark.machines

@@ -140,10 +140,10 @@ class Servers(ABC):
         client = (redis_program("redis-cli"), "-h", host.address, "-p", port)
         return self.application_host.run(*client, *command).stdout.strip()
 
-    def wait_until_serving(self, address: str) -> None:
-        """Waits until the application's host gets the answer to a read from this address."""
+    def wait_until_serving(self, address: str, host: Host | None = None) -> None:
+        """Waits until a host, by default the application's, can read from this address."""
         question = (redis_program("redis-cli"), "-u", f"redis://{address}", "EXISTS", "nothing")
-        host = self.application_host
+        host = host or self.application_host
         wait_for(lambda: host.run(*question).stdout.strip() == "0", f"an answer from {address}")
 
     def _info(self, host: Host, section: str) -> dict[str, str]:
@@ -168,16 +168,20 @@ class QuorateServers(Servers):
         self._processes = {host: [node] for host, node in zip(self.hosts, nodes, strict=True)}
 
     def start_proxy(
-        self, *options: str, program: Sequence[str] = QUORATE, address: str = PROXY
+        self,
+        *options: str,
+        program: Sequence[str] = QUORATE,
+        address: str = PROXY,
+        host: Host | None = None,
     ) -> subprocess.Popen[bytes]:
-        """Starts `quorate proxy` on the application's host, and waits until it serves."""
-        host = self.application_host
+        """Starts `quorate proxy`, by default on the application's host, and waits for it."""
+        host = host or self.application_host
         servers = ",".join(each.client for each in self.hosts)
         command = (*program, "proxy", f"--servers={servers}", f"--listen={address}", *options)
         command = ("env", f"RUNTIME_DIRECTORY={host.directory}", *command)  # hosts share /tmp
         with (host.directory / "proxy.log").open("ab") as log:
             proxy = host.start(*command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        self.wait_until_serving(address)
+        self.wait_until_serving(address, host)
         return proxy
 
     def proxy_counters(self, http_address: str) -> Counter[str]:

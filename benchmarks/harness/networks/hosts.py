@@ -93,7 +93,7 @@ class Space:
 
     def __init__(self, pid: int, popen: type[Popen]) -> None:
         self.popen = popen
-        self._pid = pid
+        self.pid = pid
         self._processes: list[subprocess.Popen[Any]] = []
 
     def start(self, *command: object, **options: Any) -> subprocess.Popen[Any]:
@@ -104,7 +104,7 @@ class Space:
             options: for `subprocess.Popen`, but no working directory: that is `/`.
         """
         options = {"env": _ENVIRONMENT, "process_group": 0, **options}
-        process = self.popen([*map(str, command)], namespaces_of=self._pid, **options)
+        process = self.popen([*map(str, command)], namespaces_of=self.pid, **options)
         self._processes.append(process)
         return process
 
@@ -320,6 +320,17 @@ class Network:
         capture = self.switch.start(sys.executable, "-P", program, path, stdout=subprocess.PIPE)
         assert capture.stdout is not None
         assert capture.stdout.readline() == b"ready\n"
+
+    def join(self, host: Host, other: Host) -> None:
+        """Gives two hosts a direct line for IPv4, which avoids the switch and its delay."""
+        host.configure(
+            f"ip link add name {other.name} type veth peer name {host.name} netns {other.pid}"
+        )
+        for here, there in _both_ways(host, (other,)):
+            here.configure(
+                f"ip link set {there.name} up;"
+                f"ip route add {there.address} dev {there.name} src {here.address}"
+            )
 
     def cut(self, host: Host, *others: Host) -> None:
         """Drops all packets between `host` and each of the others, without an error."""

@@ -16,7 +16,7 @@ from benchmarks.harness.jobs.ledger import NO_JOB, PATH_VARIABLE, Ledger, now_s
 from benchmarks.harness.jobs.programs import ROOT, SEARCH_PATHS
 from benchmarks.harness.jobs.rates.systems import Backend, Redis, start_logged
 from benchmarks.harness.jobs.servers import wait_for
-from benchmarks.harness.networks.hosts import Network
+from benchmarks.harness.networks.hosts import Host, Network
 from benchmarks.harness.systems.system import START_TIMEOUT_S
 from benchmarks.harness.turns import report
 from benchmarks.harness.versions import program_of
@@ -117,8 +117,10 @@ class Deployment:
             PATH_VARIABLE: str(self._ledger.path),
         }
         self._expected_ready = 0
-        self._producer = self._start("producer", library.producer)
-        self._monitors = [self._start("monitor", library.monitor)] if library.monitor else []
+        producer_host = network.hosts[backend.producer_position]
+        self._producer = self._start(producer_host, "producer", library.producer)
+        monitors = [library.monitor] if library.monitor else []
+        self._monitors = [self._start(self._host, "monitor", each) for each in monitors]
         self._expected_ready += len(self._monitors)
         self._start_workers()
 
@@ -219,16 +221,17 @@ class Deployment:
             yield
             result.relay_cores.append((self._relay.cpu_s - relay_s) / (now_s() - start_s))
 
-    def _start(self, name: str, command: Sequence[str]) -> subprocess.Popen[bytes]:
+    def _start(self, host: Host, name: str, command: Sequence[str]) -> subprocess.Popen[bytes]:
         # `program_of` replaces PYTHONPATH, so the applications are found through the directory.
         program = program_of(self._backend.version, command)
         command = ("env", f"--chdir={ROOT}", *self._library.variables, *program)
         options = {"env": self._environment, "stdin": subprocess.PIPE}
-        return start_logged(self._host, name, *command, **options)
+        return start_logged(host, name, *command, **options)
 
     def _start_workers(self) -> None:
+        command = self._library.worker
         self._workers = [
-            self._start("worker", [word.format(number=number) for word in self._library.worker])
+            self._start(self._host, "worker", [word.format(number=number) for word in command])
             for number in range(self._library.workers)
         ]
         if self._library.reports_ready:
@@ -270,7 +273,7 @@ class Deployment:
         def check() -> bool:
             processes = (self._producer, *self._workers, *self._monitors)
             if any(process.poll() is not None for process in processes):
-                raise RuntimeError(f"a process has exited; see {self._host.directory}")
+                raise RuntimeError(f"a process has exited; see {self._host.directory.parent}")
             self._ledger.read()
             return is_recorded()
 

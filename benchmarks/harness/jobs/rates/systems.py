@@ -1,4 +1,4 @@
-"""The systems that store the jobs. The last host of each network belongs to the application."""
+"""The systems that store the jobs. The last host of each network belongs to the workers."""
 
 import contextlib
 import json
@@ -43,6 +43,8 @@ class Backend(ABC):
 
     name: str
     host_count = 4
+    producer_position = -1
+    """Which of the network's hosts runs the producer."""
     version = "."
     """The version of Quorate that the application imports, if it imports any."""
 
@@ -76,33 +78,47 @@ class Quorate(Backend):
     """Three nodes with TLS and a user for the application, as the security guide sets them up.
 
     The application's list of nodes starts with a follower, as it does in two of three deployments.
+
+    Args:
+        version: a commit, or a checkout's directory.
+        has_zones: whether the producer and the workers each have a host in a follower's zone.
     """
 
-    def __init__(self, version: str = ".") -> None:
+    def __init__(self, version: str = ".", *, has_zones: bool = False) -> None:
         self.name = "Quorate" if version == "." else version
         self.version = version
         self._nodes: dict[Host, subprocess.Popen[bytes]] = {}
-        self._proxy: subprocess.Popen[bytes] | None = None
+        self._proxies: list[subprocess.Popen[bytes]] = []
+        self._has_zones = has_zones
+        if has_zones:
+            self.host_count, self.producer_position = 5, -2
 
     def start(self, network: Network, *, has_transport: bool) -> dict[str, str]:
-        *hosts, application = network.hosts
-        program, tls = program_of(self.version), application.directory / "tls"
+        hosts, applications = network.hosts[:3], network.hosts[3:]
+        program, tls = program_of(self.version), hosts[0].directory / "tls"
         members = [f"--member={host.number}={host.peer},{host.client}" for host in hosts]
-        _run(application, *program, "cert", "cluster", "--cluster=c", f"--tls-dir={tls}", *members)
+        _run(hosts[0], *program, "cert", "cluster", "--cluster=c", f"--tls-dir={tls}", *members)
         for host in hosts:
             host.node_program = program
         wait_for(lambda: self._bootstrap(hosts, members, tls), "the cluster")
         leader = wait_for(lambda: next((h for h in hosts if _leads(h, tls)), None), "a leader")
         self._leader, self._tls = leader, tls
         hosts.sort(key=lambda host: host is leader)
+        if self._has_zones:
+            # The last host is never joined to the first, so `Relay.pinging` still uses the relay.
+            for application, follower in zip(applications, hosts[:2], strict=True):
+                network.join(application, follower)
         servers, ca = ",".join(host.client for host in hosts), str(tls / "ca.crt")
         login = {"JOBS_LOGIN": f"{_USER}:{_PASSWORD}"}
         if has_transport:
             return login | {"JOBS_CLIENT": "quorate.celery", "JOBS_SERVERS": servers, "JOBS_CA": ca}
         options = (f"--servers={servers}", f"--ca={ca}", f"--listen={PROXY}")
-        self._proxy = start_logged(application, "proxy", *program, "proxy", *options)
         ping = (redis_program("redis-cli"), "-u", f"redis://{_USER}:{_PASSWORD}@{PROXY}", "PING")
-        wait_for(lambda: "PONG" in application.run(*ping).stdout, "the proxy")
+        for host in applications:
+            own_journal = ("env", f"RUNTIME_DIRECTORY={host.directory}")  # hosts share /tmp
+            command = (*own_journal, *program, "proxy", *options)
+            self._proxies.append(start_logged(host, "proxy", *command))
+        wait_for(lambda: all("PONG" in host.run(*ping).stdout for host in applications), "proxies")
         return login | {"JOBS_CLIENT": "proxy", "JOBS_SERVERS": PROXY}
 
     @property
@@ -111,10 +127,13 @@ class Quorate(Backend):
 
     @property
     def proxy_cpu_s(self) -> float:
-        return process_cpu_s(self._proxy.pid) if self._proxy else 0.0
+        return sum(process_cpu_s(proxy.pid) for proxy in self._proxies)
 
     def read_commit_index(self) -> int:
-        return json.loads(_ask(self._leader, self._tls, "QUORATE.STATUS"))["commit_index"]
+        status = json.loads(_ask(self._leader, self._tls, "QUORATE.STATUS"))
+        if self._has_zones and status["role"] != "leader":
+            raise RuntimeError("the leader has moved into an application's zone; run again")
+        return status["commit_index"]
 
     def _bootstrap(self, hosts: list[Host], members: list[str], tls: Path) -> bool:
         """Starts the nodes that are not running, and returns whether all accept the new user."""
