@@ -173,7 +173,7 @@ def test_mistake_fails_without_waiting(cluster, tmp_path, monkeypatch, mistake, 
     with names_in(settings("celery", cluster, **changes))["app"] as app:
         # Each of kombu's retries has only a second, in which a busy machine may not even connect.
         app.conf.broker_transport_options |= {"retry_timeout": 3600, "max_retries": 0}
-        app.conf.result_backend = f"{app.conf.result_backend}&retry_timeout=3600"
+        app.conf.result_backend = app.conf.result_backend.replace("?", "?retry_timeout=3600&")
         # kombu's shared pool ignores the TLS options, and may hold another test's connection.
         with app.connection_for_write() as broker, pytest.raises(OperationalError, match=error):
             app.send_task("total", connection=broker, ignore_result=True, retry=False)
