@@ -157,6 +157,8 @@ DEEP = {
     "addition": deeper("addition", once(SNAPSHOT)),
     "offers": deeper("offers", once(PROPOSE), commits=3),
     "offers to both": deeper("offers", cut=set()),
+    "late offer": deeper("late offer", once(by(NODES, "read")), cut={1, 3}),
+    "unused offer": deeper("late offer", once(by(NODES, "read")), cut={1, 2}, commits=2),
 } | {
     f"{name} with offers": scenario._replace(has_clients=True)
     for name, scenario in QUICK.items()
