@@ -161,7 +161,10 @@ RARE_EVENTS = (
     ),
     RareEvent("spare followers get entries at once again", Spares, "pause"),
     RareEvent(
-        "a follower stands in place of a spare", Raft, "_should_stand_in_place_of", after=bool
+        "a follower without its leader is asked by a shorter log",
+        Raft,
+        "_agree_on_candidate",
+        lambda raft, _, asked: raft.leader is not None and asked.last_log_index < raft.last_index,
     ),
     # Members
     RareEvent(
