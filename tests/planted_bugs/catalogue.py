@@ -18,6 +18,7 @@ from tests.planted_bugs.plants import (
     founding_plants,
     level_plants,
     membership_plants,
+    offer_plants,
     proxy_plants,
     queue_plants,
     raft_plants,
@@ -88,6 +89,10 @@ def simulate(seed):
 
 def simulate_churn(seed):
     World(RunOptions(seed=seed, churn=True)).run()
+
+
+def simulate_zones(seed):
+    World(RunOptions(seed=seed, seconds=6, zones=True)).run()
 
 
 def simulate_upgrade(seed):
@@ -276,6 +281,13 @@ CHURN = {
     membership_plants.new_data_reuses_old_sessions: "this node has numbered",
     membership_plants.late_request_executed: "late request .* was executed",
     storage_plants.identity_name_not_synced: REUSED,
+}
+
+ZONES = {
+    offer_plants.read_index_ignores_offers: STALE,
+    offer_plants.offer_used_before_sync: NOT_COPIED,
+    offer_plants.offer_used_in_another_term: f"by counting|{LOST}|{NOT_COPIED}",
+    offer_plants.offers_among_five: NOT_COPIED,
 }
 
 REDIS = {
@@ -492,6 +504,7 @@ def _bugs():
     for sort, run, symptoms in (
         ("simulation", simulate, SIMULATION),
         ("churn", simulate_churn, CHURN),
+        ("zones", simulate_zones, ZONES),
         ("upgrade", simulate_upgrade, UPGRADE),
         ("users", simulate_users, USERS),
         ("collections", simulate_collections, COLLECTIONS),
