@@ -83,6 +83,12 @@ def test_random_runs_with_churn_pass(batch):
     batch.check(options, per_run=calls | events, in_total={"disks lost": 1})
 
 
+@batches(range(1, 4), in_soak=30)
+def test_random_runs_in_zones_pass(batch):
+    options = partial(RunOptions, seconds=5, churn=True, zones=True, redis_clients=True)
+    batch.check(options, in_total={"early commits": 20, "changes": 3})
+
+
 @batches(range(1, 6), in_soak=100)
 def test_random_runs_with_upgrades_pass(batch):
     options = partial(draw_options, seconds=6, upgrade=True)
