@@ -34,6 +34,7 @@ from quorate.raft.messages import (
     TimeoutNow,
 )
 from quorate.raft.ready import (
+    Envelope,
     EventFields,
     Events,
     ForwardedProposal,
@@ -531,6 +532,10 @@ class Raft(ServerState):
     def has_urgent(self) -> bool:
         """Whether there is anything to write or to send, apart from timers."""
         return self._persistence.has_write or self._outbox.has_messages
+
+    def take_messages(self) -> list[Envelope]:
+        """Returns the messages that are complete already. Otherwise `take_ready` returns them."""
+        return self._outbox.take()
 
     def take_events(self, now: int, *, can_apply: bool = True) -> Events:
         """Returns the new results for the layer above; see `Events`.

@@ -36,7 +36,7 @@ from quorate.raft.core import Raft
 from quorate.raft.deadlines import earliest
 from quorate.raft.entry import Entry, EntryKind, encode_date
 from quorate.raft.messages import PeerMessage, ReadIndex, ReplicaReport, StepReport
-from quorate.raft.ready import ReadyFields, ReceivedChunk
+from quorate.raft.ready import Envelope, ReadyFields, ReceivedChunk
 from quorate.raft.server_state import ServerState
 from quorate.raft.snapshot import SnapshotMetadata
 from quorate.replica.catch_up import ProgressSaver, SnapshotOffers
@@ -719,6 +719,10 @@ class Replica(Generic[QueryT, ResultT]):
         because the leader does not wait for that.
         """
         return ReplicaReady(self._raft.take_ready_fields(now)) if self.has_urgent else None
+
+    def take_messages(self) -> list[Envelope]:
+        """Returns the messages that need no turn; see `Raft.take_messages`."""
+        return self._raft.take_messages()
 
     def take_ready(self, now: int) -> ReplicaReady:
         """Returns the work for the driver. The driver must have started all earlier work."""

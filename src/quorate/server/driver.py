@@ -373,6 +373,8 @@ class Driver:
         replies = 0
         has_more = True
         while has_more:
+            # A follower's clients wait for a leader's read index or offer, which needs no turn.
+            self._send_messages(self._replica.take_messages())
             ready = self._node.take_ready(now, submits=submits)
             self._save_marks(ready)
             self._send_messages(ready.replica.messages)
