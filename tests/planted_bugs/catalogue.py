@@ -304,7 +304,7 @@ PROXY = {
 
 RESENDS = {
     proxy_plants.each_reply_restarts_the_timeout_of_go_redis: "by go-redis is stored",
-    proxy_plants.subscriber_is_closed_before_its_writes_are_answered: "by ioredis is stored",
+    proxy_plants.subscriber_is_closed_before_its_writes_are_answered: "a push .* is stored",
 }
 
 TAKES = {
