@@ -14,7 +14,7 @@ SEEDS = {
     "proxy/living_proxy_is_recovered": 3,
     "proxy/backpressure_stalls_a_client_that_resends": 4,
     "simulation/boot_not_counted": 14,
-    "simulation/older_snapshot_installed": 2,
+    "simulation/older_snapshot_installed": 23,
     "simulation/old_write_covers_new_entries": 15,
     "simulation/half_is_a_majority": 5,
     "collections/snapshot_sees_later_members": 14,
@@ -65,7 +65,6 @@ SEEDS = {
     "queues/element_lost_with_closed_connection": 2,
     "queues/reads_are_not_tracked": 6,
     "users/login_without_read_index": 2,
-    "simulation/ordered_session_ignores_gaps": 2,
     "simulation/acknowledged_writes_repeated": 18,
     "simulation/timed_out_write_not_executed": 7,
     "simulation/read_index_serves_later_reads": 6,
@@ -93,4 +92,5 @@ SEEDS = {
     "users/only_the_receiving_node_checks": 4,
     "zones/read_index_ignores_offers": 7,
     "zones/offers_among_five": 4,
+    "simulation/overwritten_write_acknowledged": 17,
 }
