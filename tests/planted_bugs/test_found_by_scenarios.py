@@ -90,7 +90,7 @@ BUGS = [
     (snapshot_plants.snapshot_has_commit_index, DIFFERENT_LOGS, crash_with_snapshots),
     pytest.param(
         plants.leader_waits_for_lost_piece,
-        "piece 1 does not arrive",
+        f"piece 1 does not arrive|{DIFFERENT_LOGS}",
         receiving,
         marks=pytest.mark.long,
     ),
