@@ -66,6 +66,16 @@ def test_forwarded_writes_wait_too():
     assert is_limiting(cluster)
 
 
+def test_quick_follower_does_not_outrun_a_slow_leader():
+    cluster = busy_cluster(1, 3)
+    cluster.stop_writers()
+    cluster.leader.set_speed(step_ns=3 * STEP_NS)
+    cluster.add_writer(cluster.followers[0])
+    assert cluster.work(3 * SECOND_US) < SECOND_US // 2
+    assert writes_in(cluster, 1)
+    assert cluster.call(cluster.leader, "EXISTS", "writes", within_us=SECOND_US // 2) == 1
+
+
 def test_slow_minority_matters_only_once_it_is_needed():
     cluster = busy_cluster(1, 10)
     fast, slow = cluster.followers

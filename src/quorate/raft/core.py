@@ -167,11 +167,16 @@ class Raft(ServerState):
         )
 
     def place_forward(self, proposal: ForwardedProposal, entry: Entry) -> None:
-        """Records that `propose` has just returned this entry for forwarded proposals."""
+        """Records that `propose` has just returned this entry for forwarded proposals.
+
+        While this leader has a backlog, the follower is not told, and waits for the answer.
+        Otherwise a quicker follower's clients could make the backlog grow without limit.
+        """
         assert isinstance(self._role, Leader)
-        self._role.place_forward(
-            proposal, index=entry.index, commit_index=self.commit_index, now=self._now
-        )
+        if self._delivery.index >= self.commit_index:
+            self._role.place_forward(
+                proposal, index=entry.index, commit_index=self.commit_index, now=self._now
+            )
 
     def take_forward_in(self, entry: Entry) -> int | None:
         """Returns the ticket of the `forward` that a committed entry holds; None if none is known.

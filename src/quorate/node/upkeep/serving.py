@@ -14,7 +14,7 @@ A slow probe is tolerated while the node makes progress, but not once the node i
 (`replica.pace`). That check does not depend on requests, because subscribers, caching clients and
 blocked clients send none.
 
-**Transferring leadership.** All writes wait for the leader's results. So a leader transfers
+**Transferring leadership.** All writes wait for a leader that has a backlog. So a leader transfers
 leadership when it is far behind, and immediately if it was elected while replaying its log. Its lag
 behind the majority would not reveal the second case: with the old leader gone, the new one may be
 part of every majority. A leader also transfers leadership if its entries have to wait for memory
