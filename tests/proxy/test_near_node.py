@@ -1,10 +1,15 @@
 """A proxy uses the follower in its own zone, for as long as that is quicker than the leader."""
 
 import itertools
+import random
 
 import pytest
 from tests.proxy.rig import Rig
 
+from quorate.client.core.engine.nearest import MOVE_INTERVAL_US, REVIEW_US
+from quorate.client.core.pipelines.subscriber import SubscriberRequest
+from quorate.proxy.core.proxy import RedisProxy
+from quorate.proxy.core.settings import ProxySettings
 from quorate.simulator.cluster import SimulatedCluster
 
 ROUND_TRIP_S = 0.01
@@ -91,6 +96,16 @@ def test_proxy_leaves_a_partitioned_node(rig):
     assert rig.work(10) == [rig.leader]
 
 
+def test_node_that_cannot_send_stalls_the_proxy_only_once(rig):
+    rig.cluster.network.cut(
+        [link for link in rig.cluster.links_of(rig.near) if link[0] == rig.zone]
+    )
+    assert rig.work(3)[-1] is rig.leader
+    for _ in range(100):
+        assert rig.work(0.2) == [rig.leader]
+        assert rig.client.waited_s < 3 * ROUND_TRIP_S
+
+
 @pytest.mark.parametrize("change", ["transfer", "kill", "pause"])
 def test_proxy_keeps_its_connection_when_the_leader_changes(rig, change):
     old = rig.leader
@@ -126,3 +141,69 @@ def test_cache_follows_the_writes_to_the_near_node():
     rig.client.call("SET k v")
     assert rig.client.waited_s < 1.5 * ROUND_TRIP_S
     assert cache.replies(1) == [[b"invalidate", [b"k"]]]
+
+
+def test_early_subscriber_moves_without_a_gap():
+    rig = Zoned()
+    subscriber = rig.connect()
+    subscriber.call("SUBSCRIBE news")
+    for number in range(1500):
+        rig.client.begin(f"PUBLISH news {number}")
+        rig.run(0.002)
+    rig.client.replies(1500)
+    assert [int(each[2]) for each in subscriber.replies(1500)] == list(range(1500))
+    rig.client.begin("PUBLISH news last")
+    assert subscriber.replies(1) == [[b"message", b"news", b"last"]]
+    assert subscriber.waited_s < 1.5 * ROUND_TRIP_S
+
+
+def test_lone_subscriber_finds_the_near_node():
+    rig = Zoned()
+    driver = rig.links.new_subscriber()
+    driver.post(lambda core, now: core.submit(SubscriberRequest.of([b"SUBSCRIBE", b"news"]), now))
+    rig.run(4)
+    assert [each.clients for each in rig.cluster.up if each.clients] == [rig.near.clients] == [1]
+    assert driver.core.take() == [b"subscribe", b"news", 1]
+    assert not driver.core.has_unread
+
+
+def test_subscribers_take_turns():
+    rig, at_once = Zoned(), REVIEW_US // MOVE_INTERVAL_US
+    for _ in range(2 * at_once):
+        rig.connect().begin("SUBSCRIBE news")
+    rig.work(1.5)
+    assert at_once < rig.near.clients < 1.5 * at_once
+    rig.work(1)
+    assert rig.near.clients > 2 * at_once
+
+
+def test_subscriber_stays_if_it_cannot_connect():
+    rig = Zoned()
+    subscriber = rig.connect()
+    subscriber.call("SUBSCRIBE news")
+    rig.unreachable.add(rig.cluster.addresses[rig.near.id - 1])
+    rig.work(4)
+    assert rig.client.call("PUBLISH news hello") == [1]
+    assert subscriber.replies(1) == [[b"message", b"news", b"hello"]]
+
+
+def test_subscriber_with_a_cache_stays():
+    rig = Zoned()
+    subscriber = rig.connect()
+    subscriber.call("HELLO 3; CLIENT TRACKING ON; SUBSCRIBE news")
+    rig.work(4)
+    assert not subscriber.is_closed
+
+
+@pytest.mark.parametrize("follows_leader", [True, False])
+def test_idle_worker_finds_the_near_node(follows_leader):
+    rig = Zoned()
+    rig.route.cluster.preferred = rig.cluster.addresses[rig.leader.id - 1]
+    route = rig.route._replace(follows_leader=follows_leader)
+    rig.proxy = RedisProxy(rig.host, route, random.Random(1), ProxySettings())
+    worker = rig.connect()
+    worker.begin("BLPOP jobs 0")
+    rig.run(4)
+    assert [each.clients for each in rig.cluster.up if each.clients] == [rig.near.clients]
+    rig.client.call("RPUSH jobs job")
+    assert worker.replies(1) == [[b"jobs", b"job"]]

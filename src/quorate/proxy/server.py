@@ -33,7 +33,6 @@ import uvloop
 
 from quorate.client.connection.access import Access
 from quorate.client.core.engine.cluster_pin import ClusterPin
-from quorate.client.core.engine.nearest import REVIEW_US
 from quorate.client.core.engine.route import KnownCluster, Profile, Route
 from quorate.client.core.outages import OutageWatch
 from quorate.client.drivers.event_loop import FixedLoopDriver
@@ -72,7 +71,6 @@ MAX_LAST_REPLIES_S = 10.0
 MAX_WARNINGS_PER_MINUTE = 20
 _FILES_PER_CLIENT = 4  # its socket, and its own link with a probe and a hedged connection
 _OTHER_FILES = 4 * MAX_POOLED_LINKS
-_FIRST_REVIEWS = 5
 _STOP_CHECK_S = 0.02
 
 log = logging.getLogger("quorate")
@@ -153,21 +151,10 @@ class _ProxyServer:
             following.add_done_callback(report_failure)
             stack.callback(following.cancel)
             self._proxy.check_cluster(lambda problem: self.warn(problem) if problem else None)
-            looking = asyncio.create_task(self._look_for_near_node())
-            looking.add_done_callback(report_failure)
-            stack.callback(looking.cancel)
             await self._signalled.wait()
             if self._stage is _Stage.DRAINING:
                 await self._drain()
             return await self._finish()
-
-    async def _look_for_near_node(self) -> None:
-        """Lets an idle proxy choose its node, because a subscription stays where it starts."""
-        for _ in range(_FIRST_REVIEWS):
-            await asyncio.sleep(1.2 * REVIEW_US / 1e6)
-            leader = self._cluster.leader
-            if self._stage is _Stage.SERVING and leader and self._cluster.nearest.is_far(leader):
-                self._proxy.check_cluster(lambda _: None)
 
     async def _listen(self) -> contextlib.AsyncExitStack:
         """Listens on all addresses or on none. Returns a stack that closes the listeners."""

@@ -16,6 +16,8 @@ A link ends when its node fails, except for three kinds, which move to another n
   ends, unless a disconnect would do more harm than the gap (`JobRules.may_miss`). A subscriber to
   only `+switch-master` has nothing to miss: the link drops every message on that channel, because
   the message would lead a Sentinel client past the proxy.
+
+A subscriber also moves to the near node (see `nearest`).
 """
 
 import enum
@@ -85,7 +87,7 @@ class PinnedLink(RoutedCore):
     """The core of a pinned link. It takes one request at a time."""
 
     def __init__(self, route: Route, rng: random.Random, may_miss: Callable[[bytes], bool]) -> None:
-        super().__init__(route._replace(follows_leader=False), rng)
+        super().__init__(route._replace(follows_leader=False, may_move=False), rng)
         self._may_miss = may_miss
         self.unread: deque[bytes | PushedInvalidation | LinkRequest] = deque()
         """Pushes, and requests that have all their replies."""
@@ -250,6 +252,8 @@ class PinnedLink(RoutedCore):
     def _confirm(self, reply: RawReply) -> RawReply | None:
         """Like `_answer_in`, for the commands of `subscriptions`. A confirmation is a push."""
         is_last = self.subscriptions.note_reply(self._sent[0], reply.value, self._now)
+        if self.subscriptions.is_up_to_date and self._is_plain_subscriber:
+            self._connections.approach_near_node(self._now)
         if is_error(reply.value):
             return reply
         if not self._awaits_own_command:
@@ -291,6 +295,8 @@ class PinnedLink(RoutedCore):
 
     def take_ready(self) -> ClerkReady:
         connections = self._connections
+        if not self._is_plain_subscriber:
+            connections.stay()
         self._lost(connections.advance(self._now, has_work=self._is_searching))
         if self.has_ended or connections.take_denial(self._now) is not None:
             self.close(self._now)

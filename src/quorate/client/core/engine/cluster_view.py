@@ -144,12 +144,15 @@ class ClusterView:
     def has_near_node_changed(self) -> bool:
         return self._seen_near != self._route.cluster.nearest.node
 
+    @property
+    def near_node(self) -> str | None:
+        near = self._route.cluster.nearest.node
+        return near if near in self._servers.members.addresses else None
+
     def best_node(self, leader: str | None) -> str | None:
         """Records the leader that a node has named; returns it, or the near node in its place."""
-        self.leader = leader
-        near = self._seen_near = self._route.cluster.nearest.node
-        is_usable = self._route.follows_leader and near in self._servers.members.addresses
-        return near if is_usable and leader is not None else leader
+        self.leader, self._seen_near = leader, self._route.cluster.nearest.node
+        return leader and (self.near_node or leader)
 
     def learn_best_node(self, best: str | None, *, at: str) -> bool:
         """Records the `best_node` according to the node `at`; returns whether to connect to it."""

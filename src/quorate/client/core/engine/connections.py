@@ -106,6 +106,7 @@ class ServerConnections:
         self._settings = route.settings
         self._may_hedge = route.hedges
         self._follows_leader = route.follows_leader
+        self._may_move = route.may_move
         self._nearest = route.cluster.nearest
         self._measuring: dict[int, str] = {}
         """The nodes that are dialed only to measure their distances, by connection number."""
@@ -213,7 +214,10 @@ class ServerConnections:
     def _review(self, current: _ServingConnection, now: int) -> None:
         """Sends the cluster queries that are due, and looks for a nearer node."""
         queries: list[ClusterQuery] = []
-        if self._follows_leader:
+        if not self._follows_leader:
+            self.approach_near_node(now)
+        else:
+            self._nearest.reconsider(self._servers.members.addresses, self._view.leader, now)
             self._look_for_near_node(now)
             if current.server == self._nearest.node and self._nearest.take_check(now):
                 queries = [DIRECT_QUERY, LEADER_QUERY]
@@ -228,12 +232,27 @@ class ServerConnections:
             now + REVIEW_US, current.queried_at + self._settings.leader_check_us
         )
 
+    def approach_near_node(self, now: int) -> None:
+        """Connects to the near node without a cluster query. The current node serves meanwhile."""
+        current = self._current
+        if current is None or now < current.review_at or self._search.has_attempts:
+            return
+        current.review_at = now + REVIEW_US
+        self._view.adopt_members()
+        self._look_for_near_node(now)
+        best = self._view.near_node or current.server
+        is_allowed = best == current.server or self._nearest.take_move(now)
+        if is_allowed and self._servers.learn_leader(best, at=current.server):
+            self._is_steady = False
+            self._search.connect_to_leader(now)
+
+    def stay(self) -> None:
+        """Undoes `approach_near_node`, unless that node has taken over already."""
+        self._search.cancel_moves()
+
     def _look_for_near_node(self, now: int) -> None:
         nearest, leader, members = self._nearest, self._view.leader, self._servers.members.addresses
-        if leader is None or not members:
-            return
-        nearest.reconsider(members, leader, now)
-        if not nearest.is_far(leader) or self._search.has_attempts:
+        if leader is None or not nearest.is_far(leader) or self._search.has_attempts:
             return
         for server in members:
             self._measure(server, now)
@@ -504,6 +523,8 @@ class ServerConnections:
             is_drained = connection is not self._current and not connection.in_flight
             if connection.is_failed or is_drained:
                 unanswered += self._close(connection, now)
+            elif connection is not self._current and not self._may_move:
+                unanswered += self._remove(connection)  # or its pushes would count as replies
         self._silence.close_finished_probes()
         self._search.advance(now, has_work=has_work)
         return unanswered

@@ -11,7 +11,8 @@ leader is near, or the driver reports no distances, nothing else happens. Otherw
 2. If a follower is much nearer than the leader, one core opens a *trial* connection to it. The
    handshake asks the follower whether it answers directly (`QUORATE.DIRECT`).
 3. If it does, it becomes the *near node*. All cores that follow the leader then treat the near node
-   as if it led, and one of them repeats the question regularly.
+   as if it led, and one of them repeats the question regularly. Subscribers and other cores move
+   there too, but leave only a node that fails.
 4. The near node is dropped if it fails, keeps answering no, or is no longer nearer than the leader.
    The pause before the next trial doubles each time, so that an unsteady node causes few moves.
 
@@ -37,6 +38,8 @@ PATIENCE_US: Final = 1_000_000
 """The near node may answer no for this long, as it does during an election."""
 MIN_PAUSE_US: Final = 1_000_000
 MAX_PAUSE_US: Final = 60_000_000
+MOVE_INTERVAL_US: Final = 4_000
+"""Subscribers move at this pace on average, because thousands at once would stall the process."""
 
 
 class NearestNode:
@@ -55,6 +58,7 @@ class NearestNode:
         self._trial_at = 0
         self._pause_us = 0
         self._check_at = 0
+        self._moved_at = 0
         self._doubted_at: int | None = None
         """Since when the near node has answered no."""
 
@@ -114,6 +118,13 @@ class NearestNode:
         self._check_at = now + REVIEW_US
         return True
 
+    def take_move(self, now: int) -> bool:
+        """Returns whether one more core may connect to the near node without asking a node."""
+        moved_at = max(self._moved_at, now - REVIEW_US) + MOVE_INTERVAL_US
+        if moved_at <= now:
+            self._moved_at = moved_at
+        return moved_at <= now
+
     def note_answer(self, server: str, now: int, *, is_direct: bool) -> None:
         """Records a node's answer to `QUORATE.DIRECT`."""
         if server == self.on_trial:
@@ -128,13 +139,13 @@ class NearestNode:
         elif now >= doubted_at + PATIENCE_US:
             self.drop(server, now)
 
-    def reconsider(self, members: tuple[str, ...], leader: str, now: int) -> None:
+    def reconsider(self, members: tuple[str, ...], leader: str | None, now: int) -> None:
         """Drops the near node if it was removed, or has lost much of its advantage."""
         node = self.node
-        if node is None or node == leader or not self._is_measured(leader):
+        if node is None or leader is None or node == leader or not self._is_measured(leader):
             return
         is_nearer = self._is_nearer(node, leader, gain_us=MIN_GAIN_US // 2, ratio=MIN_RATIO - 1)
-        if not is_nearer or node not in members:
+        if not is_nearer or (members and node not in members):
             self.drop(node, now)
 
     def drop(self, server: str, now: int) -> None:

@@ -198,7 +198,10 @@ class Route(NamedTuple):
     follows_leader: bool = False
     """Whether to prefer the leader or the near node, or to use the first node that answers."""
     may_move: bool = True
-    """Whether a leader that answers late takes over. If False, use only `send_alone`."""
+    """Whether a leader that answers late takes over, and a replaced connection drains.
+
+    If False, use only `send_alone`.
+    """
     hedges: bool = True
     """Whether a hedged connection may replace a silent node before the reply timeout."""
     first: str | None = None

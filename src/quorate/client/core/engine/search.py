@@ -393,6 +393,12 @@ class NodeSearch:
             if attempt.number != keep:
                 self._close(attempt)
 
+    def cancel_moves(self) -> None:
+        """Closes the attempts that would replace a node that works."""
+        for attempt in list(self._attempts.values()):
+            if attempt.purpose is Purpose.LEADER and not self._is_active:
+                self._close(attempt)
+
     def _fail(
         self, attempt: _Attempt, reason: str, rejection: NotExecutedError | None, now: int
     ) -> ChosenNode | None:

@@ -85,7 +85,7 @@ class SubscriberCore(RoutedCore):
             route.settings,
             reply_timeout_us=min(route.settings.reply_timeout_us, MAX_REPLY_TIMEOUT_US),
         )
-        # A subscription may start on the leader, but it leaves only a node that fails.
+        # A subscription may start on the leader, but it does not follow the leader.
         route = route._replace(settings=settings, may_move=False)
         super().__init__(route, rng)
         self._timeout_us = timeout_us
@@ -248,6 +248,8 @@ class SubscriberCore(RoutedCore):
         request, value, subscriptions = self._sent[0], value_of(reply), self._subscriptions
         request.refusal = value if isinstance(value, ErrorReply) else None
         request.is_done = subscriptions.note_reply(request.command, value, self._now)
+        if subscriptions.is_up_to_date:
+            self._connections.approach_near_node(self._now)
         if not request.is_own:
             self._add(without_position(reply))
         elif request.refusal and request.is_subscribe and len(request.command) == 2:

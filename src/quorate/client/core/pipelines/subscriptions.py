@@ -23,6 +23,8 @@ from quorate.protocol.sentinel import EVENT_CHANNELS
 
 HEARTBEAT_US = 1_000_000
 """How often the position is renewed. Nodes keep only recent messages, so traffic is no excuse."""
+PROMPT_US = 250_000
+"""A heartbeat that takes longer may bring a position that other nodes are about to forget."""
 MAX_NAMES_PER_REQUEST = 512
 SUBSCRIBE_COMMANDS = (b"SUBSCRIBE", b"PSUBSCRIBE", b"SSUBSCRIBE")
 SUBSCRIPTION_COMMANDS = frozenset(
@@ -54,6 +56,8 @@ class Subscriptions:
         """The confirmed names, by the command that subscribes to them; read-only."""
         self.heartbeat_at = 0
         """When to send a `heartbeat`, if no reply is due; read-only."""
+        self.is_up_to_date = False
+        """Whether the last reply brought a recent position, so that a move is safe; read-only."""
         self._connections = connections
         self._has_positions = False  # whether the current node reports them
         self._position: bytes | None = None
@@ -92,7 +96,7 @@ class Subscriptions:
 
     def note_reply(self, command: Words, value: Any, now: int) -> bool:
         """Handles a reply to the oldest unanswered command. Returns whether it is the last."""
-        name, position = command[0], None
+        name, position, self.is_up_to_date = command[0], None, False
         if name == _FOLLOW:
             self._has_positions = not isinstance(value, ErrorReply)
         elif isinstance(value, ErrorReply):
@@ -108,6 +112,7 @@ class Subscriptions:
         self._note_position(position)
         if not self.is_moving and name != _FOLLOW:  # which a node accepts without a majority
             self._connections.node_answered(now)
+            self.is_up_to_date = position is not None and now < self.heartbeat_at + PROMPT_US
             if name != b"PING" or not self._has_positions:
                 self.heartbeat_at = now + HEARTBEAT_US
         return True
