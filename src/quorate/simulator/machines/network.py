@@ -149,7 +149,7 @@ class Network:
         return self._cuts[sender, to] > 0 or connection in self._blocked
 
     def note_wait(self, *, since: int) -> None:
-        """Records how long a message waited for bandwidth, or a vote waited for its fsync."""
+        """Records how long a message waited for bandwidth, or a candidate waited for a vote."""
         self._longest_wait_us = max(self._longest_wait_us, self._scheduler.now - since)
 
     def take_longest_wait_us(self) -> int:

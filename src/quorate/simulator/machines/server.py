@@ -122,7 +122,7 @@ class SimulatedServer:
         self._connections: dict[ClientStream, int] = {}
         self._is_leaving = False
         self._client_hosts = count()
-        self._vote_asked_at: dict[tuple[NodeId, int], int] = {}  # by candidate and term
+        self._vote_asked_at: dict[tuple[NodeId, int], int] = {}  # by voter and term
         self.disk = ServerDisk(member.id, founders, scheduler=scheduler, rng=rng, settings=settings)
         network.attach(self.id, self)
 
@@ -435,8 +435,8 @@ class SimulatedServer:
             return
         if isinstance(message, InstallSnapshot):
             self.disk.record.offered(sender, message)
-        elif isinstance(message, RequestVote):
-            self._vote_asked_at.setdefault((sender, message.term), self._scheduler.now)
+        elif isinstance(message, RequestVoteAnswer):
+            self._note_wait_of_vote(sender, message)
         if node.replica.receive(sender, message, self.clock.now):
             timing.message_received(message)
 
@@ -488,18 +488,19 @@ class SimulatedServer:
     # ------------------------------------------------------------------ called by the process
 
     def _transmit(self, envelope: Envelope) -> None:
-        if isinstance(envelope.message, RequestVoteAnswer):
-            self._note_wait_of_vote(self._servers[envelope.to], envelope.message)
+        if isinstance(envelope.message, RequestVote):
+            asked = envelope.to, envelope.message.term
+            self._vote_asked_at.setdefault(asked, self._scheduler.now)
         if self._links is not None:
             self._links.send(envelope.to, envelope.message)
         else:
             deliver = partial(self._deliver, envelope.to)
             self._network.send(self.id, envelope.to, envelope.message, deliver)
 
-    def _note_wait_of_vote(self, candidate: "SimulatedServer", vote: RequestVoteAnswer) -> None:
-        """Records a vote's fsync delay if the candidate needs the vote's cluster time."""
-        asked_at = self._vote_asked_at.pop((candidate.id, vote.term), None)
-        lacks_time = candidate.is_up and not candidate.raft.time_ms(candidate.clock.now)
+    def _note_wait_of_vote(self, voter: NodeId, vote: RequestVoteAnswer) -> None:
+        """Records how long a vote took if this candidate needs the vote's cluster time."""
+        asked_at = self._vote_asked_at.pop((voter, vote.term), None)
+        lacks_time = not self.raft.time_ms(self.clock.now)
         if asked_at is not None and vote.vote_granted and vote.time_ms and lacks_time:
             self._network.note_wait(since=asked_at)
 
