@@ -11,6 +11,7 @@ from typing import Any
 from quorate.client.core.engine.route import KnownCluster
 from quorate.client.core.errors import (
     NotExecutedError,
+    OutcomeUnknownError,
     ReplyLostError,
     SessionExpiredError,
 )
@@ -85,8 +86,11 @@ class SessionClient(LinkedClient):
     def _reply_for(self, error: Exception) -> ErrorReply:
         if isinstance(error, NotExecutedError):
             return _NOT_EXECUTED
-        if not isinstance(error, SessionExpiredError | ReplyLostError):
-            raise HistoryError(f"a call in a session has ended with {error!r}")
+        assert self._call is not None
+        is_retried = not self._call.line.startswith("CONFIG SET")  # it runs outside the session
+        expected = SessionExpiredError | ReplyLostError if is_retried else OutcomeUnknownError
+        if not isinstance(error, expected):
+            raise HistoryError(f"{self._call.line} in a session has ended with {error!r}")
         self._run.counts["unknown outcomes in sessions"] += 1
         return _UNKNOWN
 
