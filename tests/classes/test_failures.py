@@ -400,6 +400,7 @@ def test_a_rebuild_continues_from_an_overtaken_snapshot(has_snapshot, covers_the
         cluster.begin(leader, Notes.add, "bad")
         cluster.run(SECOND_US // 5)
     other.disk.stall(SECOND_US // 10)  # ends during the rebuild
+    cluster.network.cut([(other.id, leader.id)])  # so that no ruling comes before the snapshot
     other.received(leader.id, InstallSnapshot(0, newer.term, newer, size, 0, data))
     replica.tasks.are_held = False
     while not replica.tasks.lacks_state:
@@ -408,4 +409,5 @@ def test_a_rebuild_continues_from_an_overtaken_snapshot(has_snapshot, covers_the
     while other.raft.snapshot != newer:
         cluster.scheduler.step()
     assert replica.tasks.lacks_state
+    cluster.network.heal()
     assert cluster.agreed_items() == ["first", *items]

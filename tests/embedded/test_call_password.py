@@ -22,7 +22,7 @@ SERVED = {"serves_calls": True, "admin_password": "secret"}
 OPERATOR = {"QUORATE_PASSWORD": "secret"}
 
 ALLOWED = {"PING", "QUIT", "AUTH", "HELLO"} | {
-    f"QUORATE.{name}" for name in ("BUSY", "CLUSTER", "IDENTITY", "LEADER", "SERVERS")
+    f"QUORATE.{name}" for name in ("BUSY", "CLUSTER", "DIRECT", "IDENTITY", "LEADER", "SERVERS")
 }
 DENIED = [
     "QUORATE.ACKNOWLEDGE replicas-differ",

@@ -131,7 +131,7 @@ def test_job_takes_no_bystander_into_the_log_of_a_cut_off_leader(job, reply):
     before = raft.last_index
     for client in bystanders:
         client.begin("INCR n")
-    rig.run(0.1)
+        rig.run(0.02)  # writes at the same moment would open another session, with an entry
     assert sidekiq.call(job) == [reply]
     assert (raft.last_index > before) == (reply == "UNKNOWN")  # only a job that is handed back
     assert [client.replies(1) for client in bystanders] == [["NOTEXECUTED"]] * 5

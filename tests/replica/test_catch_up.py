@@ -182,7 +182,7 @@ def test_offer_ends_when_the_follower_is_nearly_there():
     cluster.network.slow_down(cluster.links_of(follower), 100_000)
     index = next(offers_in(cluster, 5))
     follower.set_speed(step_ns=STEP_NS // 8)
-    cluster.run_until(lambda: follower.node.state.last_applied >= index - 7, "it is nearly there")
+    cluster.run_until(lambda: follower.node.state.last_applied >= index - 4, "it is nearly there")
     follower.set_speed(step_ns=1_000 * STEP_NS)
     cluster.work(3 * SECOND_US)
     assert follower.node.state.last_applied < index

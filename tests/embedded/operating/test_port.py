@@ -60,8 +60,8 @@ async def test_login_without_tls_beyond_loopback(fleet):
 
 def test_a_new_command_is_not_served_unnoticed():
     """Before a command is added here, check that it neither writes nor reads the state."""
-    own = "ACKNOWLEDGE ASK BACKUP BUSY CLUSTER COMPARE DATE IDENTITY LEADER LEVEL MEMBER METRICS "
-    own += "SERVERS SNAPSHOT STATUS"
+    own = "ACKNOWLEDGE ASK BACKUP BUSY CLUSTER COMPARE DATE DIRECT IDENTITY LEADER LEVEL MEMBER "
+    own += "METRICS SERVERS SNAPSHOT STATUS"
     names = ["AUTH", "HELLO", "PING", "QUIT", *(f"QUORATE.{name}" for name in own.split())]
     assert OPERATOR_TABLE.commands == {name.encode(): COMMANDS[name.encode()] for name in names}
 
