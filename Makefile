@@ -1,5 +1,5 @@
 # Everything that is done with a checkout. `make up` and `make test` need nothing but
-# Python 3.11+, pip and make: they set .venv up themselves. Works with make 3.81 (macOS).
+# Python 3.14+, pip and make: they set .venv up themselves. Works with make 3.81 (macOS).
 
 VENV := .venv
 RUN := $(VENV)/bin/python -m
@@ -236,7 +236,7 @@ clean:  ## delete .venv, build output and caches
 # Files and environments that the targets above need.
 
 # .venv runs the checkout itself. It gets the tools for tests only when a target needs them.
-$(RUNNABLE): pyproject.toml constraints/main.txt scripts/bootstrap
+$(RUNNABLE): .python-version pyproject.toml constraints/main.txt scripts/bootstrap
 	@PYTHON="$(PYTHON)" scripts/bootstrap
 	@echo "installing Quorate's dependencies into $(VENV)"
 	@$(PIP_INSTALL) --editable .

@@ -1,7 +1,7 @@
 # In the root of the checkout: docker build --file deploy/Dockerfile --tag quorate .
 
-# Debian with Python 3.11 or later, and its headers.
-ARG BASE=python:3.11-slim-bookworm
+# Debian with Python 3.14 or later, and its headers.
+ARG BASE=python:3.14-slim-trixie
 
 FROM ${BASE} AS build
 # With 0, the build takes seconds instead of minutes, but the server is slower.

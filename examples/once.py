@@ -34,7 +34,7 @@ class Session:
                 return self._node.execute_command(*request)
             except redis.AuthenticationError:
                 raise
-            except (redis.ConnectionError, redis.TimeoutError):
+            except redis.ConnectionError, redis.TimeoutError:
                 pass  # may have been executed; retrying with the same number is safe
             except redis.ResponseError as error:
                 if not str(error).startswith(TRY_AGAIN):

@@ -25,7 +25,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: make PYTHON=python lint docs
 
   test:
@@ -33,7 +33,7 @@ jobs:
       fail-fast: false
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
-        python: ["3.11", "3.12", "3.13", "3.14"]
+        python: ["3.14", "3.15"]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
@@ -53,5 +53,5 @@ jobs:
       - name: Test compiled servers
         run: make test-processes
       - name: Test the lowest versions of the dependencies
-        if: matrix.python == '3.11'
+        if: matrix.python == '3.14'
         run: make test-lowest-versions

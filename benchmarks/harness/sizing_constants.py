@@ -132,7 +132,7 @@ async def measure_writes() -> None:
             await send_all(server, requests, connections=connections, pipeline=pipeline)
             await wait_until_caught_up(cluster, follower, leader.id)
             after = [await usage_of(cluster, node) for node in nodes]
-            return *map(Usage.since, after, before), memory_bytes(leader.pid) - memory
+            return *map(Usage.since, after, before, strict=False), memory_bytes(leader.pid) - memory
 
         await measured(leader.client_address, _writes(10_000), 10)  # fills the buffers
         for count, connections in zip(counts, (1, 10), strict=True):

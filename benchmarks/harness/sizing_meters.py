@@ -31,7 +31,7 @@ class Usage(NamedTuple):
     written: int
     sent: int
 
-    def since(self, before: "Usage") -> "Usage":
+    def since(self, before: Usage) -> Usage:
         return Usage(*(now - then for now, then in zip(self, before, strict=True)))
 
 

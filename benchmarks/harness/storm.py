@@ -19,7 +19,7 @@ ADDRESSES = 40
 LONGEST_S = 20.0
 """A storm ends after this time, even if some clients have not been served."""
 
-Steps = Generator[tuple[int, int], None, None]
+Steps = Generator[tuple[int, int]]
 """A client's progress. It yields a file descriptor, and the event that it waits for."""
 
 

@@ -34,8 +34,8 @@ class Sample(NamedTuple):
         latency: how much later it was answered, in seconds.
     """
 
-    due: "array[float]"
-    latency: "array[float]"
+    due: array[float]
+    latency: array[float]
 
 
 class Samples:

@@ -256,7 +256,7 @@ def measure(programs: Programs, megabytes: int) -> None:
         loaded = programs.wait_until(3, lambda status: status.last_applied >= index)
     assert loaded.snapshot_bytes, "node 3 has got a snapshot"
     compare(programs)
-    size_mb, memory_mib, call_s = map(max, *snapshots)
+    size_mb, memory_mib, call_s = map(max, *snapshots, strict=False)
     figures = {
         "size of a snapshot": f"{size_mb:,.0f} MB",
         "memory of a process": f"{memory_mib:,.0f} MiB",

@@ -31,7 +31,7 @@ class Client:
         self._writer = writer
 
     @classmethod
-    async def connect(cls, address: str) -> "Client":
+    async def connect(cls, address: str) -> Client:
         return cls(*await asyncio.open_connection(*address.rsplit(":", 1)))
 
     async def write(self, key: str, value: memoryview) -> None:

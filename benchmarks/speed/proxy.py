@@ -124,7 +124,7 @@ def measure(
         return sample
 
     samples = alternate(list(clusters), take_turn, rounds)
-    return list(map(Turns, samples, nodes_us.values()))
+    return list(map(Turns, samples, nodes_us.values(), strict=False))
 
 
 def medians(*figures: Sequence[float]) -> str:

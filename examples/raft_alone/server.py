@@ -82,7 +82,7 @@ class Server:
         data, address = self.socket.recvfrom(65536)
         try:
             sender, message = SENDERS[address], decode_message(data)
-        except (KeyError, DecodeError):
+        except KeyError, DecodeError:
             print(f"ignoring a datagram from {address}", file=sys.stderr)
         else:
             self.raft.receive(sender, message, now())

@@ -33,7 +33,7 @@ def _is_outdated(directory: Path) -> bool:
             and zlib.crc32((directory / name).read_bytes()) != checksum
             for name, modified_ns, checksum in json.loads(record.read_bytes())
         )
-    except (FileNotFoundError, ValueError):  # a source is gone, or the build did not finish
+    except FileNotFoundError, ValueError:  # a source is gone, or the build did not finish
         return True
 
 

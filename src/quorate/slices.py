@@ -10,14 +10,12 @@ have to become a generator. With a thread, the simulator could not choose where 
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from greenlet import GreenletExit, getcurrent, greenlet
 
 PART_ITEMS: Final = 2_048
 """Simple work on this many short items takes less than a millisecond."""
-
-ItemT = TypeVar("ItemT")
 
 
 class SliceTimer(Protocol):
@@ -72,7 +70,7 @@ def end_slice() -> None:
         worker.caller.switch(False)
 
 
-def in_parts(items: Sequence[ItemT], size: int = PART_ITEMS) -> Iterator[Sequence[ItemT]]:
+def in_parts[ItemT](items: Sequence[ItemT], size: int = PART_ITEMS) -> Iterator[Sequence[ItemT]]:
     """Yields the items in parts of this size, with a pause point between two parts."""
     if len(items) <= size:
         yield items

@@ -25,7 +25,7 @@ UserId = NewType("UserId", str)
 
 class Options(TypedDict):
     size: int
-    children: "NotRequired[list[Options]]"
+    children: NotRequired[list[Options]]
 
 
 @dataclass
@@ -102,17 +102,14 @@ def test_wrong_argument_is_refused_with_its_place(hint, value, text):
         prepare(hint, value)
 
 
-@pytest.mark.skipif(sys.version_info < (3, 12), reason="needs the `type` statement")
 def test_alias_may_be_generic_and_recursive():
-    names = {}
-    exec("type Tree[T] = list[T | Tree[T]]", names)
-    assert prepare(names["Tree"][Item], [Item(), [Item()]]).since == 1
+    type Tree[T] = list[T | Tree[T]]
+    assert prepare(Tree[Item], [Item(), [Item()]]).since == 1
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="needs lazy annotations")
 def test_annotation_may_name_a_class_that_is_defined_later():
     class Early(Replicated):
-        value: Late | None = None  # noqa: F821 - evaluated at the first use
+        value: Late | None = None
 
     @dataclass
     class Late:

@@ -25,7 +25,7 @@ def test_no_step_frees_much_of_a_nested_container(container):
     del items
     counts = [COUNT, *(len(alive) for _ in steps), len(alive)]
     assert counts[-1] == 0
-    assert max(map(int.__sub__, counts, counts[1:])) < COUNT / 2
+    assert max(map(int.__sub__, counts, counts[1:], strict=False)) < COUNT / 2
 
 
 def test_a_container_with_another_holder_keeps_its_items():

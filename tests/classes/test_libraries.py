@@ -11,7 +11,7 @@ from functools import cached_property, reduce
 from http import HTTPMethod, HTTPStatus
 from ipaddress import IPv4Network, IPv6Address
 from pathlib import Path, PurePath, PureWindowsPath
-from typing import Annotated, Any, Generic, TypeVar
+from typing import Annotated, Any, TypeVar
 from uuid import UUID, uuid4
 
 import attrs
@@ -42,10 +42,10 @@ class Service(BaseModel, extra="allow", use_enum_values=True):
     port: pydantic.conint(gt=0) = 80
     health: Health | None = None
     tags: set[Tag] = set()
-    parent: "Service | None" = None
+    parent: Service | None = None
     old: int = Field(0, deprecated=True)
     _token: UUID = PrivateAttr(default_factory=uuid4)
-    _home: "Path" = Path("/srv")
+    _home: Path = Path("/srv")
     _unset: int
 
 
@@ -59,9 +59,9 @@ class Endpoint(BaseModel, url_preserve_empty_path=True):
     model_config = pydantic.ConfigDict(validate_default=True)
 
 
-class Page(BaseModel, Generic[T]):
+class Page[T](BaseModel):
     items: list[T]
-    next: "Page[T] | None" = None
+    next: Page[T] | None = None
 
 
 class Names(pydantic.RootModel[list[str]]):

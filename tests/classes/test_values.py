@@ -60,7 +60,7 @@ class Key:
 
 @dataclass(eq=False)
 class Link:
-    next: "Link | None" = None
+    next: Link | None = None
 
 
 @dataclass

@@ -1,7 +1,5 @@
 """Which servers are accepted, and where to connect. No sockets: links are named by texts."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from tests.node.memory_cluster import Cluster

@@ -52,7 +52,7 @@ class Site:
             connection.request("POST" if body else "GET", path, body and json.dumps(body))
             response = connection.getresponse()
             return response.status, json.loads(response.read())
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return None, None
         finally:
             connection.close()

@@ -5,8 +5,6 @@ fuzzer ends with its first finding, which is printed as a line for `FOUND` in `t
 Inputs that reached new code are kept in build/fuzz/TARGET, and the next run begins with them.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

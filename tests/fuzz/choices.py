@@ -4,13 +4,8 @@ Both fuzzers, Hypothesis and the coverage-guided one, give only bytes. When thes
 further choice is the first option, so that a shorter input is a simpler one.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
-from typing import TypeVar
-
-T = TypeVar("T")
 
 INTERESTING = (
     0,
@@ -47,7 +42,7 @@ class Choices:
         size = max(1, ((limit - 1).bit_length() + 7) // 8)
         return int.from_bytes(self.take(size)) % limit
 
-    def pick(self, values: Sequence[T]) -> T:
+    def pick[T](self, values: Sequence[T]) -> T:
         """One of the values."""
         return values[self.below(len(values))]
 

@@ -5,8 +5,6 @@ targets change a record and compute its checksums again, because the code behind
 otherwise never see a changed record; these may only lead to a typed error.
 """
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from pathlib import Path
@@ -169,7 +167,7 @@ def sealed_snapshot(data: bytes) -> None:
     try:
         for section in read_sections(file, "snapshot"):
             state.restore(section)
-    except (CorruptionError, UnsupportedFormatError, DecodeError, MalformedError):
+    except CorruptionError, UnsupportedFormatError, DecodeError, MalformedError:
         pass
 
 
@@ -180,7 +178,7 @@ def section(data: bytes) -> None:
     state = ReplicatedState(KeyValueMachine(), SessionTable(SessionLimits()))
     try:
         state.restore(choices.edited(valid))
-    except (DecodeError, MalformedError):
+    except DecodeError, MalformedError:
         return
     if state.is_restored:
         list(state.snapshot())
@@ -208,7 +206,7 @@ def identity(data: bytes) -> None:
         changed = b'{"checksum":"%08x","identity":%b}' % (crc32c.value(value), value)
     try:
         found = load_identity(disk_of(FILE_NAME, changed))
-    except (CorruptionError, UnsupportedFormatError):
+    except CorruptionError, UnsupportedFormatError:
         return
     assert is_sealed or found == IDENTITY
 

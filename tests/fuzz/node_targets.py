@@ -7,8 +7,6 @@ changes) stops with one of the messages in `BROKEN_RAFT`, so that its state neve
 of the others.
 """
 
-from __future__ import annotations
-
 import msgspec
 from tests.fuzz.choices import Choices
 from tests.fuzz.wire_targets import pieces_of

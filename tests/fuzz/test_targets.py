@@ -3,8 +3,6 @@
 `make fuzz` searches longer, guided by coverage. It prints its findings as lines for `FOUND`.
 """
 
-from __future__ import annotations
-
 import time
 import tracemalloc
 

@@ -3,8 +3,6 @@
 Keys and handshakes are random, so an input decides where the damage is, not which bytes result.
 """
 
-from __future__ import annotations
-
 import atexit
 import base64
 import contextlib

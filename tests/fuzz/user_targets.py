@@ -1,7 +1,5 @@
 """Targets for users: rules, logins, changes as entries of the log, and the copy on the disk."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import msgspec

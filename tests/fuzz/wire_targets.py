@@ -1,9 +1,6 @@
 """Targets that parse the bytes of a connection: of clients, servers and peers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
-from typing import TypeVar
 from zlib import crc32
 
 import msgspec
@@ -24,8 +21,6 @@ from quorate.wire.peer_link import MAGIC, PeerConnection
 from quorate.wire.resp_client import ReceivedReply, ReplyParser
 from quorate.wire.resp_limits import ReplyLimits, RequestLimits
 from quorate.wire.resp_parser import RequestParser
-
-T = TypeVar("T")
 
 REQUEST_LIMITS = RequestLimits(
     max_arguments=20, max_bulk_bytes=200, max_request_bytes=2000, max_inline_bytes=300
@@ -88,7 +83,7 @@ def status(data: bytes) -> None:
     assert understood is None or isinstance(understood, NodeStatus)
 
 
-def _at_once(
+def _at_once[T](
     receive: Callable[[bytes], list[T]], data: bytes
 ) -> tuple[list[T] | list[list[bytes]], str | None]:
     try:

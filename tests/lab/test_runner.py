@@ -218,7 +218,7 @@ def test_seed_decides_the_run_whatever_the_hash_seed():
         for seed in ("1", "2")
     ]
     assert found[0] == found[1]
-    assert all(map(ne, found[0], traces(seed=8)))
+    assert all(map(ne, found[0], traces(seed=8), strict=False))
 
 
 # --------------------------------------------------------------------- choosing

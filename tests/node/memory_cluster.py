@@ -6,8 +6,6 @@ complete at once, unless the disk is stalled. Clients are raw connections: bytes
 with the real driver, a client's bytes stay unread while the node is congested.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter, deque
 

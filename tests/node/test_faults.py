@@ -1,7 +1,5 @@
 """Whole nodes with faults: the promises to plain connections and sessions still hold."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """A follower whose line to the leader is slow."""
 
-from __future__ import annotations
-
 import pytest
 from tests.node.memory_cluster import LEVEL_1, SECOND
 

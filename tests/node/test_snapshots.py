@@ -1,7 +1,5 @@
 """Whole nodes with snapshots: the log stays short, and no client notices."""
 
-from __future__ import annotations
-
 import itertools
 import json
 

@@ -1,7 +1,5 @@
 """A node first does what other nodes wait for, and then everything else."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -132,7 +132,7 @@ def test_web_application_makes_no_other_client_wait(earlier):
     clients = [connect(rig, library) for library in (REDIS_PY, REDIS_PY, BACKEND)]
     rig.crash()
     commands = ["PING; GET k", "SADD _kombu.binding.celery q", "GET celery-task-meta-1"]
-    assert all(map(fails_in_time, clients, commands))
+    assert all(map(fails_in_time, clients, commands, strict=False))
     assert fails_in_time(rig.connect(), "PING")
 
 

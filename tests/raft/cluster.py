@@ -5,11 +5,8 @@ drops or repeats it. A write is durable when a test completes it; a crash before
 keeps it, as a real disk may. Only the public interface of the core is used.
 """
 
-from __future__ import annotations
-
 import copy
 import random
-from typing import TypeVar
 
 import msgspec
 from tests.support.configurations import configuration_of
@@ -34,8 +31,6 @@ from quorate.raft.ready import (
 )
 from quorate.raft.settings import Settings
 from quorate.raft.snapshot import LogStart, SnapshotMetadata
-
-MessageT = TypeVar("MessageT")
 
 PLAIN = Settings(pre_vote=False, check_quorum=False, no_op=False)
 """Figure 2 and nothing else."""

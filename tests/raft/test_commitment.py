@@ -1,7 +1,5 @@
 """The commit rule alone, compared with a search over all majorities."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -4,8 +4,6 @@ The story: after a restart with 250,000 appends in their logs, servers applied a
 turn. Meanwhile they handled no messages, so there were two needless elections.
 """
 
-from __future__ import annotations
-
 from tests.raft.cluster import Server
 
 from quorate.raft.configuration import NodeId

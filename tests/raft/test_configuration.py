@@ -1,7 +1,5 @@
 """Majorities, compared with a search over all subsets."""
 
-from __future__ import annotations
-
 import itertools
 
 import msgspec

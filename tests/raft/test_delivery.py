@@ -1,7 +1,5 @@
 """What the layer above is given: entries in portions, and snapshots before what follows them."""
 
-from __future__ import annotations
-
 import pytest
 from tests.support.configurations import configuration_of
 

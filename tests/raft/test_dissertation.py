@@ -3,8 +3,6 @@
 All servers run production settings here, unless a test says otherwise.
 """
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from tests.raft.cluster import RaftCluster, Server, durable_state

@@ -1,7 +1,5 @@
 """The log in memory, compared with a plain list that begins at index 1."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -3,8 +3,6 @@
 Dissertation chapter 4 and §3.10; the sentences quoted are those of that text.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -4,8 +4,6 @@ Raft trusts its members (docs/internals/raft.md), but an answer counts only if i
 The fuzz tests of whole nodes (`tests/fuzz`) found each of these cases.
 """
 
-from __future__ import annotations
-
 import pytest
 from tests.raft.cluster import Server
 

@@ -1,7 +1,5 @@
 """When each message is sent."""
 
-from __future__ import annotations
-
 from tests.raft.cluster import durable_state
 
 from quorate.raft.configuration import NodeId

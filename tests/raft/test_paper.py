@@ -5,8 +5,6 @@ production adds. Where the core departs from the paper is in docs/internals/raft
 tests in test_dissertation.py.
 """
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

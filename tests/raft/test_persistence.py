@@ -1,7 +1,5 @@
 """What each write makes durable, compared with a simple model of the disk."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import msgspec

@@ -1,7 +1,5 @@
 """Settings that cannot work are refused."""
 
-from __future__ import annotations
-
 import pytest
 
 from quorate.raft.settings import Settings

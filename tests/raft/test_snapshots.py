@@ -3,8 +3,6 @@
 Here a snapshot has twenty bytes and a piece eight, so it takes three pieces.
 """
 
-from __future__ import annotations
-
 import itertools
 import tracemalloc
 

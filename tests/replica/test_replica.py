@@ -1,9 +1,6 @@
 """One replica with a real core and state. The test plays the other servers."""
 
-from __future__ import annotations
-
 import random
-from typing import TypeVar
 
 import msgspec
 import pytest
@@ -49,8 +46,6 @@ from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import NEVER, ReplicaLimits, SessionLimits, SnapshotSettings
 from quorate.replica.submissions import MAX_FIRST_ENTRIES
 from quorate.storage.snapshots import StoredSnapshot
-
-MessageT = TypeVar("MessageT")
 
 SETTINGS = Settings()
 SNAPSHOT_SIZE = 1000

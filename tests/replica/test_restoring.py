@@ -1,7 +1,5 @@
 """A replica restores a snapshot section by section, and frees the old state step by step."""
 
-from __future__ import annotations
-
 import random
 import weakref
 

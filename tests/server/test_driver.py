@@ -1,7 +1,5 @@
 """The driver: one node on an event loop, its clients on real sockets, its log on a real disk."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

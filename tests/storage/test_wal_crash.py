@@ -258,7 +258,7 @@ class Life(RuleBasedStateMachine):
                 self.store = None
                 return
             self.store.sync()
-        except (DiskFullError, DiskFailedError):
+        except DiskFullError, DiskFailedError:
             self.store = None
         else:
             del self.possible[0]

@@ -3,8 +3,6 @@
 It speaks the Chrome DevTools Protocol: JSON, each message ended by a zero byte.
 """
 
-from __future__ import annotations
-
 import base64
 import itertools
 import json

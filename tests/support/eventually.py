@@ -1,15 +1,12 @@
 """Waits for other processes, by polling."""
 
 import time
-from typing import TypeVar
 
 HANG_S = 120.0
 """Even on a busy machine nothing takes this long."""
 _SHORTEST_PAUSE_S, _LONGEST_PAUSE_S = 0.02, 0.2
 _PAUSE_PER_CPU_TIME = 50
 """Expensive questions are asked less often, to leave the CPU to the processes that answer them."""
-
-T = TypeVar("T")
 
 
 def eventually(ask, what, *, timeout_s=HANG_S):

@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import tarfile
 import zipfile
+from compression import zstd
 
 import pytest
 
@@ -27,7 +28,7 @@ COMPRESSORS = {
     FileKind.GZIP: gzip.compress,
     FileKind.BZIP2: bz2.compress,
     FileKind.XZ: lambda data: lzma.compress(data, preset=0),
-    FileKind.ZSTD: by_program("zstd"),
+    FileKind.ZSTD: zstd.compress,
     FileKind.LZ4: by_program("lz4"),
 }
 

@@ -6,8 +6,6 @@ for ever. Tests that start other processes have only a limit in real time (`time
 `pyproject.toml`).
 """
 
-from __future__ import annotations
-
 import functools
 import math
 import signal
@@ -81,7 +79,7 @@ _watch = functools.cache(Watch)
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     limit = limit_s(item)
     if limit is None:
         return (yield)

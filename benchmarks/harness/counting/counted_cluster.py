@@ -46,7 +46,7 @@ def find_valgrind() -> str:
 @contextlib.contextmanager
 def counted_cluster(
     directory: Path, program: Sequence[str], *, size: int = len(ROLES), with_proxy: bool = False
-) -> Iterator["CountedCluster"]:
+) -> Iterator[CountedCluster]:
     """Starts the nodes with this `quorate` command. Only the profiles stay in the directory."""
     shutil.rmtree(directory, ignore_errors=True)
     with contextlib.ExitStack() as processes, Scheduler() as scheduler:

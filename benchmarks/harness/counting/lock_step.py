@@ -104,7 +104,7 @@ def _state(task: Path) -> str:
     """Returns the kernel's letter for the state of a process or thread."""
     try:
         return (task / "stat").read_text().rpartition(") ")[2][0]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return "Z"
 
 

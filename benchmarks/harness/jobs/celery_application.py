@@ -60,7 +60,7 @@ def _record_pops(**_: object) -> None:
             return parse(client, connection, command, **options)
         try:
             reply = parse(client, connection, command, **options)
-        except (redis.ConnectionError, redis.TimeoutError):  # after an error reply, none is lost
+        except redis.ConnectionError, redis.TimeoutError:  # after an error reply, none is lost
             record("unanswered")
             raise
         if reply and reply[0] == _QUEUE:

@@ -37,7 +37,7 @@ class Schedule(NamedTuple):
     faults: Sequence[Fault]
     fault_s: float
 
-    def repeated(self, rounds: int) -> "Schedule":
+    def repeated(self, rounds: int) -> Schedule:
         return self._replace(faults=[*self.faults] * rounds)
 
     @property

@@ -14,15 +14,12 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 from benchmarks.harness.networks.hosts import CLIENT_PORT, Host, Network
 from benchmarks.harness.systems.other_systems import redis_program
 from benchmarks.harness.systems.system import START_TIMEOUT_S, process_cpu_s
 
 from quorate.cli.up.cluster import QUORATE
-
-T = TypeVar("T")
 
 SENTINEL_PORT = 26379
 PROXY = "127.0.0.1:6379"
@@ -49,7 +46,7 @@ _POLL_S = 0.1
 _SAMPLE_S = 0.3
 
 
-def wait_for(find: Callable[[], T | None], what: str, poll_s: float = _POLL_S) -> T:
+def wait_for[T](find: Callable[[], T | None], what: str, poll_s: float = _POLL_S) -> T:
     """Returns the first result of `find` that is true."""
     deadline = time.perf_counter() + START_TIMEOUT_S
     while not (found := find()):

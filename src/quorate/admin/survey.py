@@ -45,13 +45,13 @@ class NoStatus(NamedTuple):
     """Whether the node's machine refused the connection because no process is listening."""
 
     @classmethod
-    def from_error(cls, error: NoAnswerError) -> "NoStatus":
+    def from_error(cls, error: NoAnswerError) -> NoStatus:
         cause = error.__cause__
         is_silent = isinstance(cause, OSError) and not isinstance(error, AccessRefusedError)
         return cls(str(error), is_silent, is_port_closed(cause))
 
     @classmethod
-    def from_relay(cls, text: str) -> "NoStatus":
+    def from_relay(cls, text: str) -> NoStatus:
         """Reads an error reply of `QUORATE.ASK`, which has one code for all causes."""
         return cls(text, "did not answer" in text, "Connection refused" in text)
 

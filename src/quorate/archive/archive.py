@@ -119,7 +119,7 @@ class Archive:
             return None
         try:
             return self.read_piece(piece).entries[index - piece.first]
-        except (DamageError, LaterReleaseError):
+        except DamageError, LaterReleaseError:
             return None
 
     def open_snapshot(

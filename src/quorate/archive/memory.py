@@ -69,21 +69,21 @@ class ArchiveMemory(msgspec.Struct, frozen=True):
     loss: Loss | None = None
     """The first loss that was not acknowledged."""
 
-    def with_witnesses(self, parts: Iterable[Piece | ArchivedSnapshot | None]) -> "ArchiveMemory":
+    def with_witnesses(self, parts: Iterable[Piece | ArchivedSnapshot | None]) -> ArchiveMemory:
         witnesses = (Witness(part.name, part.last) for part in parts if part is not None)
         return replace(self, witnesses=tuple(dict.fromkeys(witnesses)))
 
-    def with_loss(self, loss: Loss) -> "ArchiveMemory":
+    def with_loss(self, loss: Loss) -> ArchiveMemory:
         return ArchiveMemory(self.location, gaps=self.gaps, loss=self.loss or loss)
 
-    def before_loss(self) -> "ArchiveMemory":
+    def before_loss(self) -> ArchiveMemory:
         """Restores the state from before the loss, unless the loss has been acknowledged."""
         loss = self.loss
         if loss is None:
             return self
         return ArchiveMemory(self.location, loss.missing, reached=loss.reached, gaps=loss.gaps)
 
-    def with_gaps(self, gaps: Iterable[Gap]) -> "ArchiveMemory":
+    def with_gaps(self, gaps: Iterable[Gap]) -> ArchiveMemory:
         return replace(self, gaps=tuple(sorted(set(gaps))[-MAX_GAPS:]))
 
 

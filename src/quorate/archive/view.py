@@ -43,7 +43,7 @@ class Bookmark(NamedTuple):
     """Without a snapshot, every restore needs the piece with entry 1."""
     restorable_index: int
 
-    def with_written(self, piece: Piece) -> "Bookmark":
+    def with_written(self, piece: Piece) -> Bookmark:
         """Adds a piece that this node wrote, so that the loss of a new archive is noticed too."""
         first_piece = self.first_piece or (piece if piece.first == 1 else None)
         return self._replace(piece=self.piece or piece, first_piece=first_piece)
@@ -103,7 +103,7 @@ class ArchiveView:
         self._since_snapshot: set[Piece] = set()
         self._bytes_since_snapshot = 0
 
-    def with_listing(self, listing: ArchiveListing) -> "ArchiveView":
+    def with_listing(self, listing: ArchiveListing) -> ArchiveView:
         """Applies a listing; returns this view, or a new one in its place."""
         view = ArchiveView(floor=listing.floor) if listing.is_whole else self
         if listing.snapshot is not None:

@@ -198,7 +198,7 @@ def _find_problem(entry: Name, names_used_by: Callable[[str], set[object] | None
         try:
             owner = symbol_by_name(entry.owner if ":" in entry.owner else f"{entry.owner}:")
             value = getattr(owner, entry.name)
-        except (ImportError, AttributeError):
+        except ImportError, AttributeError:
             return f"{path} does not exist"
         if "(" in entry.usage and (signature := _signature(owner, entry.name, value)) is not None:
             arguments = entry.usage.removeprefix(entry.name).strip("()").replace(",", " ").split()

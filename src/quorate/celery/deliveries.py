@@ -326,7 +326,7 @@ def _eta_s(headers: Any) -> float:
     """Returns the Unix time before which Celery will not run a task, or 0."""
     try:
         return datetime.fromisoformat(headers["eta"]).timestamp()
-    except (LookupError, OverflowError, TypeError, ValueError):
+    except LookupError, OverflowError, TypeError, ValueError:
         return 0.0
 
 

@@ -211,7 +211,7 @@ class _LocalRun(_Run):
             return
         try:
             outcome = trace(*arguments, **options)
-        except (WorkerShutdown, WorkerTerminate):  # the pool makes no further call
+        except WorkerShutdown, WorkerTerminate:  # the pool makes no further call
             self.on_exit()
             raise
         except Exception:  # noqa: BLE001 - for example, the backend cannot even store a failure

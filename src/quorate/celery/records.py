@@ -103,5 +103,5 @@ def _check_body(body: Any, encoding: Any, codecs: Container[str]) -> None:
     if encoding == "base64":
         try:
             base64.b64decode(body.encode() if isinstance(body, str) else body)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise MalformedError("its body is not Base64") from None

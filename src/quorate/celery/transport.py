@@ -118,7 +118,7 @@ class _Channel(ConsumingChannel, EventChannel):
         """Raises a connection error during an outage, unless the application wants to wait."""
         options = self._configured_options()
         if options["retry_timeout"] is not None:
-            pool = redis.ConnectionPool(**options | timeouts_s)
+            pool = redis.ConnectionPool(**dict(options, **timeouts_s))
             try:
                 with suppress(redis.ResponseError):  # a node answers `PING` without a majority
                     self.Client(connection_pool=pool).exists(self.unacked_key)

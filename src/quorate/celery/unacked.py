@@ -230,7 +230,8 @@ class UnackedMessages:
         """Turns the name of a queue into the name of its lost queue (see `lost`)."""
         self._started_end = json.dumps(self.lost_suffix)[1:] + "]"
         # During an outage, each greenlet of a worker may be waiting to acknowledge its task.
-        pool = redis.ConnectionPool(**options | {"max_connections": 2**31})
+        options = {**options, "max_connections": 2**31}
+        pool = redis.ConnectionPool(**options)
         self._client: Any = redis.Redis(connection_pool=pool)
 
     def close(self) -> None:

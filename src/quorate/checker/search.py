@@ -79,7 +79,7 @@ class SearchResult(msgspec.Struct, frozen=True):
 class LinearizationStep(msgspec.Struct, frozen=True):
     """One operation of a linearization, linked to the step before it."""
 
-    before: "LinearizationStep | None"
+    before: LinearizationStep | None
     operation: int
     place: int
     count: int

@@ -12,14 +12,11 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Iterator, MutableSequence, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate
 from uuid import UUID
 
 from quorate.classes.definition import Arguments, ClassDefinition
 from quorate.classes.errors import VersionNotInForceError
-
-ItemT = TypeVar("ItemT")
-Parameters = ParamSpec("Parameters")
 
 MAX_DELAY_S = 1000 * 365 * 24 * 3600
 """The maximum timer delay. It keeps the due time within the range of a node's clocks."""
@@ -111,7 +108,7 @@ class CommandContext:
         return self._circumstances.date_ms / 1000
 
     @property
-    def random(self) -> "ClusterRandom":
+    def random(self) -> ClusterRandom:
         """Replaces the `random` module and `uuid.uuid4()`. Only commands may use it."""
         circumstances = self._circumstances
         circumstances.require_command("draw random numbers")
@@ -124,7 +121,7 @@ class CommandContext:
         """The class version in force. It may be lower than the version this release declares."""
         return self._circumstances.version
 
-    def schedule(
+    def schedule[**Parameters](
         self,
         delay_s: float,
         method: Callable[Concatenate[Any, Parameters], object],
@@ -226,7 +223,7 @@ class ClusterRandom:
         """Returns a whole number from `a` to `b`, both included."""
         return self.randrange(a, b + 1)
 
-    def choice(self, items: Sequence[ItemT]) -> ItemT:
+    def choice[ItemT](self, items: Sequence[ItemT]) -> ItemT:
         """Returns one of the items."""
         if not _ordered(items):
             raise IndexError("cannot choose from an empty sequence")
@@ -238,7 +235,7 @@ class ClusterRandom:
             other = self.randrange(last + 1)
             items[last], items[other] = items[other], items[last]
 
-    def sample(self, items: Sequence[ItemT], k: int) -> list[ItemT]:
+    def sample[ItemT](self, items: Sequence[ItemT], k: int) -> list[ItemT]:
         """Returns `k` items from different positions, in a random order."""
         count = len(_ordered(items))
         if not 0 <= k <= count:
@@ -256,7 +253,7 @@ class ClusterRandom:
         return UUID(bytes=self.randbytes(16), version=4)
 
 
-def _ordered(items: Sequence[ItemT] | object) -> Sequence[Any]:
+def _ordered[ItemT](items: Sequence[ItemT] | object) -> Sequence[Any]:
     if not isinstance(items, Sequence):
         raise TypeError(f"a {type(items).__name__} is not a sequence: pass sorted(items)")
     return items

@@ -3,9 +3,7 @@
 import inspect
 from collections.abc import Callable
 from functools import partial, wraps
-from typing import Any, NamedTuple, TypeVar, cast, overload
-
-MethodT = TypeVar("MethodT", bound=Callable[..., Any])
+from typing import Any, NamedTuple, cast, overload
 
 _MARK = "__quorate_mark__"
 
@@ -25,10 +23,12 @@ class AddedIn(NamedTuple):
 
 
 @overload
-def command(method: MethodT, /) -> MethodT: ...
+def command[MethodT: Callable[..., Any]](method: MethodT, /) -> MethodT: ...
 @overload
-def command(*, since: int = 1) -> Callable[[MethodT], MethodT]: ...
-def command(method: MethodT | None = None, /, *, since: int = 1) -> object:
+def command[MethodT: Callable[..., Any]](*, since: int = 1) -> Callable[[MethodT], MethodT]: ...
+def command[MethodT: Callable[..., Any]](
+    method: MethodT | None = None, /, *, since: int = 1
+) -> object:
     """Marks a method that changes the state. Every node executes it, in log order.
 
     The method may depend only on the state, its arguments and `self.context`. If it raises an
@@ -43,10 +43,12 @@ def command(method: MethodT | None = None, /, *, since: int = 1) -> object:
 
 
 @overload
-def query(method: MethodT, /) -> MethodT: ...
+def query[MethodT: Callable[..., Any]](method: MethodT, /) -> MethodT: ...
 @overload
-def query(*, since: int = 1) -> Callable[[MethodT], MethodT]: ...
-def query(method: MethodT | None = None, /, *, since: int = 1) -> object:
+def query[MethodT: Callable[..., Any]](*, since: int = 1) -> Callable[[MethodT], MethodT]: ...
+def query[MethodT: Callable[..., Any]](
+    method: MethodT | None = None, /, *, since: int = 1
+) -> object:
     """Marks a method that only reads the state. The caller's node executes it.
 
     It sees every command that finished before the call. The caller gets a copy of the result.
@@ -78,7 +80,9 @@ def mark_of(method: object) -> MethodMark | None:
     return cast("MethodMark | None", getattr(method, _MARK, None))
 
 
-def _mark(method: MethodT, *, is_command: bool, version: int) -> MethodT:
+def _mark[MethodT: Callable[..., Any]](
+    method: MethodT, *, is_command: bool, version: int
+) -> MethodT:
     if not inspect.isfunction(method):
         raise TypeError(f"only a plain method can be a command or query, not {method!r}")
     name = method.__qualname__

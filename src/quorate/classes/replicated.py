@@ -7,7 +7,7 @@ node would do.
 """
 
 import inspect
-import sys
+from annotationlib import Format, get_annotations
 from collections import defaultdict, deque
 from collections.abc import Callable
 from functools import wraps
@@ -302,11 +302,7 @@ def _check_members(cls: type) -> None:
 
 def _annotated_names(cls: type) -> set[str]:
     """Returns the annotated attribute names, even if the annotations cannot be evaluated yet."""
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format, get_annotations  # noqa: PLC0415 - new in 3.14
-
-        return set(get_annotations(cls, format=Format.FORWARDREF))
-    return set(inspect.get_annotations(cls))
+    return set(get_annotations(cls, format=Format.FORWARDREF))
 
 
 def _wrapped_by(member: object) -> object:

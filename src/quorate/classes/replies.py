@@ -91,7 +91,7 @@ class ReplyCodec:
             return b""
         return self._codec.encode(_plain_origin(origin, self._classes))
 
-    def _find_origin(self, reply: bytes, received: dict[str, Any]) -> "_ExceptionOrigin":
+    def _find_origin(self, reply: bytes, received: dict[str, Any]) -> _ExceptionOrigin:
         if not received and (origin := self._origins.get(hash(reply))):
             return origin
         stored = _exception_decoder.decode(reply[1:])[2]
@@ -193,7 +193,7 @@ class _StoredException(NamedTuple):
     """The names of the exception's class and its base classes."""
     args: list[bytes]
     attributes: dict[str, bytes]
-    members: "list[_StoredException]"
+    members: list[_StoredException]
     """The exceptions of an `ExceptionGroup`."""
 
 
@@ -209,8 +209,8 @@ class _ExceptionOrigin(NamedTuple):
     """The message, if it came from the interpreter or a C library."""
     frames: list[tuple[str, int, str, None]]
     """The file, line and function of the innermost frames."""
-    cause: "tuple[_StoredException, _ExceptionOrigin] | None"
-    members: "list[_ExceptionOrigin]"
+    cause: tuple[_StoredException, _ExceptionOrigin] | None
+    members: list[_ExceptionOrigin]
 
     def note(self) -> str:
         lines = "".join(StackSummary.from_list(self.frames).format())
@@ -237,7 +237,7 @@ def _origin_of(
     return _ExceptionOrigin(type(error), wording, frames[-MAX_FRAMES:], cause, members)
 
 
-def _plain_origin(origin: _ExceptionOrigin, classes: "_ExceptionClasses") -> dict[str, Any]:
+def _plain_origin(origin: _ExceptionOrigin, classes: _ExceptionClasses) -> dict[str, Any]:
     """Converts an origin to storable values, keyed by name so that later releases can add more."""
     plain: dict[str, Any] = {"wording": origin.wording, "frames": origin.frames}
     plain["paths"] = [path for base in _bases(origin.cls) for path in classes.paths_to(base)]

@@ -17,9 +17,8 @@ first: a hello counts only if the certificate proves the sender's identity. Hell
 to `Founding`, which handles the bootstrap and chooses the origin that this node announces.
 """
 
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping
 from dataclasses import dataclass
-from typing import Generic
 
 import msgspec
 
@@ -31,7 +30,6 @@ from quorate.cluster.peer_decisions import (
     Decision,
     DismissPeer,
     LinkDown,
-    LinkT,
     LinkUp,
     RefuseLink,
     RememberOrigin,
@@ -94,7 +92,7 @@ class _SecondProcess:
 
 
 @dataclass(slots=True)
-class _KnownPeer(Generic[LinkT]):
+class _KnownPeer[LinkT: Hashable]:
     """What this node knows about one peer."""
 
     address: str = ""
@@ -137,7 +135,7 @@ class _KnownPeer(Generic[LinkT]):
         return second.is_copy
 
 
-class PeerAdmission(Generic[LinkT]):
+class PeerAdmission[LinkT: Hashable]:
     """Decides about all links of one process.
 
     Args:

@@ -1,7 +1,6 @@
 """The actions that `PeerAdmission` tells the driver to take on peer links, in order."""
 
 from collections.abc import Hashable
-from typing import Generic, TypeAlias, TypeVar
 
 import msgspec
 
@@ -9,24 +8,21 @@ from quorate.codec.origin import Origin
 from quorate.raft.configuration import NodeId
 from quorate.wire.peer_hello import Hello, PeerRefusal
 
-LinkT = TypeVar("LinkT", bound=Hashable)
-"""Identifies a link: any hashable object that the driver chooses."""
 
-
-class AcceptLink(msgspec.Struct, Generic[LinkT], frozen=True):
+class AcceptLink[LinkT: Hashable](msgspec.Struct, frozen=True):
     """Let messages pass; on an incoming link, send this node's hello first."""
 
     link: LinkT
 
 
-class RefuseLink(msgspec.Struct, Generic[LinkT], frozen=True):
+class RefuseLink[LinkT: Hashable](msgspec.Struct, frozen=True):
     """Send the refusal, then close the link."""
 
     link: LinkT
     refusal: PeerRefusal
 
 
-class DismissPeer(msgspec.Struct, Generic[LinkT], frozen=True):
+class DismissPeer[LinkT: Hashable](msgspec.Struct, frozen=True):
     """Notify a previously accepted node that it has been removed from the cluster.
 
     It still gets answers to the messages that it has sent: call `dismissal_ended` after a short
@@ -37,13 +33,13 @@ class DismissPeer(msgspec.Struct, Generic[LinkT], frozen=True):
     reason: str
 
 
-class CloseLink(msgspec.Struct, Generic[LinkT], frozen=True):
+class CloseLink[LinkT: Hashable](msgspec.Struct, frozen=True):
     """Close a link that another one replaces."""
 
     link: LinkT
 
 
-class AbortLink(msgspec.Struct, Generic[LinkT], frozen=True):
+class AbortLink[LinkT: Hashable](msgspec.Struct, frozen=True):
     """Close a link immediately, discard unsent data, and log the reason."""
 
     link: LinkT
@@ -97,7 +93,7 @@ class LinkDown(msgspec.Struct, frozen=True):
     peer: NodeId
 
 
-Decision: TypeAlias = (
+type Decision[LinkT: Hashable] = (
     AcceptLink[LinkT]
     | RefuseLink[LinkT]
     | DismissPeer[LinkT]

@@ -28,4 +28,4 @@ except ImportError:
 
     value, extend = _calculate, _extend
 else:
-    value, extend = cext.value, cext.extend  # type: ignore[attr-defined]
+    value, extend = cext.value, cext.extend

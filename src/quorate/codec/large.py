@@ -5,7 +5,7 @@ follower.
 """
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -22,8 +22,6 @@ UNCOPIED_BYTES: Final = 64 * 1024
 _PLACEHOLDER: Final = b"here is the data"
 _ENCODED_PLACEHOLDER: Final = b"\xc4\x10" + _PLACEHOLDER
 """MessagePack for up to 255 bytes: the length in one byte, and the bytes."""
-
-StructT = TypeVar("StructT")
 
 
 def has_large_entry(entries: tuple[Entry, ...]) -> bool:
@@ -67,7 +65,7 @@ def _with_placeholder(entry: Entry) -> tuple[Entry]:
     return (replace(entry, data=_PLACEHOLDER),)
 
 
-def _split(encode: Callable[[StructT], bytes], struct: StructT, data: bytes) -> Parts:
+def _split[StructT](encode: Callable[[StructT], bytes], struct: StructT, data: bytes) -> Parts:
     """Encodes `struct`, and replaces the placeholder in it with the header for `data`."""
     head, found, tail = encode(struct).partition(_ENCODED_PLACEHOLDER)
     assert found

@@ -4,13 +4,6 @@ Both `handle` and `client` use them. They are defined here so that a client need
 """
 
 import math
-from typing import ParamSpec, TypeVar
-
-from quorate.classes.replicated import Replicated
-
-ClassT_co = TypeVar("ClassT_co", bound=Replicated, covariant=True)
-ResultT = TypeVar("ResultT")
-Parameters = ParamSpec("Parameters")
 
 
 def check_timeout(seconds: float | None) -> float | None:

@@ -17,10 +17,11 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
-from typing import Any, Concatenate, Final, Generic, Self, TypeAlias
+from typing import Any, Concatenate, Final, Self
 
 from quorate.classes.errors import VersionNotInForceError
 from quorate.classes.host import ClassHost, CommandCall, QueryCall
+from quorate.classes.replicated import Replicated
 from quorate.classes.versions import check_client
 from quorate.client.clerk.base import route_to
 from quorate.client.connection.access import FilePath, access_to
@@ -35,14 +36,14 @@ from quorate.client.core.urls import parse_urls
 from quorate.client.drivers.asynchronous import AsyncDriver, await_plan
 from quorate.client.drivers.blocking import BlockingDriver, run_plan
 from quorate.client.drivers.dialer import Dialer
-from quorate.embedded.caller import ClassT_co, Parameters, ResultT, check_timeout
+from quorate.embedded.caller import check_timeout
 from quorate.runtime.clock import monotonic_us
 
 FIRST_PAUSE_S: Final = 0.005
 MAX_PAUSE_S: Final = 0.1
 """The pause between two queries of `wait_until` doubles up to this."""
 
-_Outcome: TypeAlias = Callable[[], Any]
+type _Outcome = Callable[[], Any]
 """Returns a method's result or raises its exception.
 
 This is a callable because the exception may be `StopIteration`, which a generator cannot raise.
@@ -101,12 +102,12 @@ def _left_s(deadline: int | None) -> float | None:
     return seconds_until(deadline, monotonic_us())
 
 
-class BaseClassClient(Generic[ClassT_co]):
+class BaseClassClient[ClassT: Replicated]:
     """The non-blocking code shared by `ClassClient` and `AsyncClassClient`."""
 
     def __init__(
         self,
-        cls: type[ClassT_co],
+        cls: type[ClassT],
         servers: str | Iterable[str],
         *,
         password: str | bytes | None = None,
@@ -152,7 +153,7 @@ class BaseClassClient(Generic[ClassT_co]):
         return UnavailableError(f"{self._calls.name_of(query)} did not become true in time")
 
 
-class ClassClient(BaseClassClient[ClassT_co]):
+class ClassClient[ClassT: Replicated](BaseClassClient[ClassT]):
     """Calls a replicated class through its nodes, which need `serves_calls=True`.
 
         with ClassClient(Bank, "bank1:7620,bank2:7620,bank3:7620") as bank:
@@ -182,9 +183,9 @@ class ClassClient(BaseClassClient[ClassT_co]):
     ) -> None:
         self._driver = BlockingDriver(new_core, dialer, cluster)
 
-    def call(
+    def call[**Parameters, ResultT](
         self,
-        method: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        method: Callable[Concatenate[ClassT, Parameters], ResultT],
         /,
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,
@@ -206,9 +207,9 @@ class ClassClient(BaseClassClient[ClassT_co]):
         result: ResultT = self._run(call, self._deadline())()
         return result
 
-    def wait_until(
+    def wait_until[**Parameters, ResultT](
         self,
-        query: Callable[Concatenate[ClassT_co, Parameters], ResultT | None],
+        query: Callable[Concatenate[ClassT, Parameters], ResultT | None],
         /,
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,
@@ -243,7 +244,7 @@ class ClassClient(BaseClassClient[ClassT_co]):
         self.close()
 
 
-class AsyncClassClient(BaseClassClient[ClassT_co]):
+class AsyncClassClient[ClassT: Replicated](BaseClassClient[ClassT]):
     """A `ClassClient` for asyncio, with the same arguments and errors. It is an `AsyncCaller`.
 
         async with AsyncClassClient(Bank, "bank1:7620,bank2:7620,bank3:7620") as bank:
@@ -257,9 +258,9 @@ class AsyncClassClient(BaseClassClient[ClassT_co]):
     ) -> None:
         self._driver = AsyncDriver(new_core, dialer, cluster)
 
-    async def call(
+    async def call[**Parameters, ResultT](
         self,
-        method: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        method: Callable[Concatenate[ClassT, Parameters], ResultT],
         /,
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,
@@ -269,9 +270,9 @@ class AsyncClassClient(BaseClassClient[ClassT_co]):
         result: ResultT = (await self._run(call, self._deadline()))()
         return result
 
-    async def wait_until(
+    async def wait_until[**Parameters, ResultT](
         self,
-        query: Callable[Concatenate[ClassT_co, Parameters], ResultT | None],
+        query: Callable[Concatenate[ClassT, Parameters], ResultT | None],
         /,
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,

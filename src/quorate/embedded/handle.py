@@ -12,11 +12,12 @@ import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, Protocol
+from typing import TYPE_CHECKING, Any, Concatenate, Final, Protocol
 
 from quorate.classes.host import ClassHost, CommandCall
+from quorate.classes.replicated import Replicated
 from quorate.client.core.errors import ClerkError, CommandError, UnavailableError
-from quorate.embedded.caller import ClassT_co, Parameters, ResultT, check_timeout
+from quorate.embedded.caller import check_timeout
 from quorate.embedded.errors import describe_outcome, error_of
 from quorate.embedded.link import MAX_LEADER_EVENTS, EventListener, NodeLink, logging_exceptions
 from quorate.embedded.services import EmptyQuery
@@ -76,7 +77,7 @@ class ClassCalls:
         return self._host.result_of(call.result)
 
 
-class BaseNodeHandle(Generic[ClassT_co]):
+class BaseNodeHandle[ClassT: Replicated]:
     """The non-blocking code shared by `NodeHandle` and `AsyncNodeHandle`."""
 
     def __init__(self, link: NodeLink, calls: ClassCalls, timeout_s: float | None = None) -> None:
@@ -128,15 +129,15 @@ class BaseNodeHandle(Generic[ClassT_co]):
 # ---------------------------------------------------------------------- for asyncio
 
 
-class AsyncCaller(Protocol[ClassT_co]):
+class AsyncCaller[ClassT: Replicated](Protocol):
     """The interface for calling a class, shared by nodes, clients and the simulator.
 
     See `AsyncEmbeddedNode` for the documentation of the methods.
     """
 
-    async def call(
+    async def call[**Parameters, ResultT](
         self,
-        method: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        method: Callable[Concatenate[ClassT, Parameters], ResultT],
         /,
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,
@@ -144,9 +145,9 @@ class AsyncCaller(Protocol[ClassT_co]):
         """Runs a command or a query of the class, and returns its result."""
         ...
 
-    async def wait_until(
+    async def wait_until[**Parameters, ResultT](
         self,
-        query: Callable[Concatenate[ClassT_co, Parameters], ResultT | None],
+        query: Callable[Concatenate[ClassT, Parameters], ResultT | None],
         /,
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,
@@ -154,21 +155,21 @@ class AsyncCaller(Protocol[ClassT_co]):
         """Repeats a query after each change of the state, and returns its first true result."""
         ...
 
-    def with_timeout(self, seconds: float | None) -> "AsyncCaller[ClassT_co]":
+    def with_timeout(self, seconds: float | None) -> AsyncCaller[ClassT]:
         """Returns a caller on the same node, with this timeout for each call."""
         ...
 
 
-class AsyncNodeHandle(BaseNodeHandle[ClassT_co]):
+class AsyncNodeHandle[ClassT: Replicated](BaseNodeHandle[ClassT]):
     """An `AsyncEmbeddedNode`'s calls and events, with a timeout. Use it only on the node's loop."""
 
-    def with_timeout(self, seconds: float | None) -> "AsyncNodeHandle[ClassT_co]":
+    def with_timeout(self, seconds: float | None) -> AsyncNodeHandle[ClassT]:
         """Returns a handle on the same node, with this timeout for each call and wait."""
         return AsyncNodeHandle(self._link, self._calls, check_timeout(seconds))
 
-    async def call(
+    async def call[**Parameters, ResultT](
         self,
-        method: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        method: Callable[Concatenate[ClassT, Parameters], ResultT],
         /,
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,
@@ -202,9 +203,9 @@ class AsyncNodeHandle(BaseNodeHandle[ClassT_co]):
             return None
         return asyncio.get_running_loop().time() + self._timeout_s
 
-    async def wait_until(
+    async def wait_until[**Parameters, ResultT](
         self,
-        query: Callable[Concatenate[ClassT_co, Parameters], ResultT | None],
+        query: Callable[Concatenate[ClassT, Parameters], ResultT | None],
         /,
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,
@@ -269,27 +270,27 @@ class AsyncNodeHandle(BaseNodeHandle[ClassT_co]):
 # ---------------------------------------------------------------------- for threads
 
 
-class NodeHandle(BaseNodeHandle[ClassT_co]):
+class NodeHandle[ClassT: Replicated](BaseNodeHandle[ClassT]):
     """An `EmbeddedNode`'s calls and events, with a timeout. It is thread-safe."""
 
     def __init__(
         self,
         link: NodeLink,
         calls: ClassCalls,
-        thread: "NodeThread",
+        thread: NodeThread,
         timeout_s: float | None = None,
     ) -> None:
         super().__init__(link, calls, timeout_s)
         self._thread = thread
-        self._on_loop: AsyncNodeHandle[ClassT_co] = AsyncNodeHandle(link, calls, timeout_s)
+        self._on_loop: AsyncNodeHandle[ClassT] = AsyncNodeHandle(link, calls, timeout_s)
 
-    def with_timeout(self, seconds: float | None) -> "NodeHandle[ClassT_co]":
+    def with_timeout(self, seconds: float | None) -> NodeHandle[ClassT]:
         """Returns a handle on the same node, with this timeout for each call and wait."""
         return NodeHandle(self._link, self._calls, self._thread, check_timeout(seconds))
 
-    def call(
+    def call[**Parameters, ResultT](
         self,
-        method: Callable[Concatenate[ClassT_co, Parameters], ResultT],
+        method: Callable[Concatenate[ClassT, Parameters], ResultT],
         /,
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,
@@ -359,9 +360,9 @@ class NodeHandle(BaseNodeHandle[ClassT_co]):
             withdrawn.wait(WITHDRAWAL_WAIT_S)
         return reason
 
-    def wait_until(
+    def wait_until[**Parameters, ResultT](
         self,
-        query: Callable[Concatenate[ClassT_co, Parameters], ResultT | None],
+        query: Callable[Concatenate[ClassT, Parameters], ResultT | None],
         /,
         *args: Parameters.args,
         **kwargs: Parameters.kwargs,

@@ -398,7 +398,7 @@ class NodeLink:
         self._wake_waiters()
 
 
-def _complete(ended: "asyncio.Future[None]") -> None:
+def _complete(ended: asyncio.Future[None]) -> None:
     if not ended.done():
         ended.set_result(None)
 

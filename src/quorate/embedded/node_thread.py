@@ -18,12 +18,11 @@ import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from quorate.embedded.link import NodeLink
 from quorate.server.batching import FEW_CLIENTS
 
-ResultT = TypeVar("ResultT")
 Work = Callable[[], Coroutine[Any, Any, None]]
 
 GATHER_PERIOD_S: Final = 0.001
@@ -103,7 +102,7 @@ class NodeThread:
         if not self.post(action):
             action()
 
-    def release(self, caller: "threading.Lock") -> None:
+    def release(self, caller: threading.Lock) -> None:
         """Wakes a caller now or soon, and expects its next call. Only the loop may call it."""
         self._released += 1
         if self._released <= FEW_CLIENTS:
@@ -135,7 +134,7 @@ class NodeThread:
     def _awaits_more(self) -> bool:
         return self._gathering is not None and len(self._posted) < self._released
 
-    def run(self, work: Callable[[], Coroutine[Any, Any, ResultT]]) -> ResultT:
+    def run[ResultT](self, work: Callable[[], Coroutine[Any, Any, ResultT]]) -> ResultT:
         """Runs a coroutine on the loop, and returns its result. Ctrl-C cancels it.
 
         Raises:
@@ -159,7 +158,7 @@ class NodeThread:
             if not outcome.done():
                 self.post(lambda: [task.cancel() for task in tasks])
 
-    def _start_task(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+    def _start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

@@ -13,7 +13,6 @@ from typing import Self, Unpack
 from quorate.classes.host import ClassHost
 from quorate.classes.replicated import Replicated
 from quorate.embedded.call_commands import service_with_calls
-from quorate.embedded.caller import ClassT_co
 from quorate.embedded.handle import AsyncNodeHandle, ClassCalls, NodeHandle
 from quorate.embedded.node_thread import NodeThread
 from quorate.embedded.process import disowned_in_children, refuse_gevent
@@ -38,7 +37,7 @@ class NodeOptions(AdminOptions, total=False):
     tls: TlsSettings | None
 
 
-class EmbeddedNode(NodeHandle[ClassT_co]):
+class EmbeddedNode[ClassT: Replicated](NodeHandle[ClassT]):
     """One node of a cluster that replicates a class. It runs in its own thread.
 
         with EmbeddedNode(Bank, node=1, members=MEMBERS, directory="bank-1") as bank:
@@ -63,7 +62,7 @@ class EmbeddedNode(NodeHandle[ClassT_co]):
 
     def __init__(
         self,
-        cls: type[ClassT_co],
+        cls: type[ClassT],
         *,
         node: int | str,
         members: Mapping[int, str],
@@ -118,7 +117,7 @@ class EmbeddedNode(NodeHandle[ClassT_co]):
         self.close()
 
 
-class AsyncEmbeddedNode(AsyncNodeHandle[ClassT_co]):
+class AsyncEmbeddedNode[ClassT: Replicated](AsyncNodeHandle[ClassT]):
     """One node of a cluster that replicates a class. It runs on your application's event loop.
 
         async with AsyncEmbeddedNode(Bank, node=1, members=MEMBERS, directory="bank-1") as bank:
@@ -143,7 +142,7 @@ class AsyncEmbeddedNode(AsyncNodeHandle[ClassT_co]):
 
     def __init__(
         self,
-        cls: type[ClassT_co],
+        cls: type[ClassT],
         *,
         node: int | str,
         members: Mapping[int, str],

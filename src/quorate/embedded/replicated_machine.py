@@ -3,7 +3,7 @@
 import asyncio
 import os
 from collections.abc import Callable, Mapping
-from typing import Any, Generic, Self, TypeVar, Unpack
+from typing import Any, Self, Unpack
 
 from quorate.client.core.errors import ClerkError
 from quorate.embedded.runner import AdminOptions, NodeRunner
@@ -15,11 +15,8 @@ from quorate.replica.state_machine import StateMachine
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.server.life.embedded_config import embedded_config
 
-QueryT = TypeVar("QueryT")
-ResultT = TypeVar("ResultT")
 
-
-class ReplicatedMachine(Generic[QueryT, ResultT]):
+class ReplicatedMachine[QueryT, ResultT]:
     """A state machine that is replicated on every node of a cluster.
 
     All nodes execute the same commands, in the same order and exactly once. Use it as an

@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -17,9 +17,6 @@ from quorate.node.service import Service
 from quorate.replica.digester import OrderedHash
 from quorate.replica.state_machine import StateMachine
 from quorate.wire.resp_reply import RespVersion, encode_reply
-
-QueryT = TypeVar("QueryT")
-ResultT = TypeVar("ResultT")
 
 _log = logging.getLogger("quorate")
 
@@ -85,7 +82,7 @@ class ServedClass(ClassMachine, _WithoutKeys):
         return b"" if isinstance(query, EmptyQuery) else super().query(query)
 
 
-class _ServedMachine(_WithoutKeys, Generic[QueryT, ResultT]):
+class _ServedMachine[QueryT, ResultT](_WithoutKeys):
     """Wraps an application's machine. A `query` error goes to the caller and is not fatal."""
 
     def __init__(self, machine: StateMachine[QueryT, ResultT]) -> None:

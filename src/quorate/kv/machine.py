@@ -140,7 +140,7 @@ class KeyValueMachine:
         is_short = size <= LONG_WRITE_BYTES
         try:
             write = decode_write(command) if is_short else decode_long_write(command)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             return MALFORMED_REPLY  # not the decoder's text, which may differ between its versions
         if not is_short:
             pause_point()

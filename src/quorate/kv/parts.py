@@ -2,11 +2,9 @@
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from quorate.slices import PART_ITEMS, in_parts, pause_point
-
-ItemT = TypeVar("ItemT")
 
 _SORTED_AT_ONCE: Final = 8_192
 _LEAST_SORTED_AT_ONCE: Final = 64
@@ -61,7 +59,7 @@ def release(items: list[Any], size: int = PART_ITEMS) -> None:
         pause_point()
 
 
-def sorted_in_parts(
+def sorted_in_parts[ItemT](
     items: Sequence[ItemT], key: Callable[[ItemT], Any] | None = None, *, item_bytes: int = 0
 ) -> list[ItemT]:
     """Returns what `sorted` returns. `key` is called several times for an item: keep it cheap.

@@ -73,7 +73,7 @@ class Query:
         self.reader = reader
         """The tracker for which `KeysTracked` reports its keys; 0 for none."""
 
-    def copy(self) -> "Query":
+    def copy(self) -> Query:
         return Query(
             self.command,
             self.arguments,

@@ -89,7 +89,7 @@ class Comparison:
             begun = time.monotonic()
             ours = self._fingerprints(self._target, database, names, cutoff_ms)
             theirs = self._fingerprints(self._source, database, names, cutoff_ms)
-            differences = zip(names, map(self._difference, theirs, ours), strict=True)
+            differences = zip(names, map(self._difference, theirs, ours, strict=False), strict=True)
             found = {name: difference for name, difference in differences if difference}
             if names := list(found):
                 source_ms = self._source.position().time_ms

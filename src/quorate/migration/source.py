@@ -196,7 +196,9 @@ class Source:
 
     def position(self) -> SourcePosition:
         # No transaction here, because Redis 7.0 rejects all transactions while above maxmemory.
-        return self._position_of(*map(_checked, self.call(_POSITION), (b"INFO", b"TIME")))
+        return self._position_of(
+            *map(_checked, self.call(_POSITION), (b"INFO", b"TIME"), strict=False)
+        )
 
     def _at_instants(self, groups: list[list[Words]]) -> Iterator[tuple[SourcePosition, list[Any]]]:
         """Executes each group of reads atomically, and yields its position and its replies."""
@@ -204,8 +206,8 @@ class Source:
         received = iter(self.call([command for each in transactions for command in each]))
         for transaction in transactions:
             names = [arguments[0] for arguments in transaction]
-            *_, results = map(_checked, islice(received, len(names)), names)
-            text, date, *replies = map(_checked, results, names[1:])
+            *_, results = map(_checked, islice(received, len(names)), names, strict=False)
+            text, date, *replies = map(_checked, results, names[1:], strict=False)
             yield self._position_of(text, date), replies
 
     def _position_of(self, text: bytes, date: list[bytes]) -> SourcePosition:

@@ -112,12 +112,12 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
     session_keepalive_us: int = 300_000_000
     debug_sleep_us: int = 0
     sheds_with_loading: bool = False
-    fitted: "NodeLimits | None" = None
+    fitted: NodeLimits | None = None
 
     def __post_init__(self) -> None:
         convert_numbers(self)
 
-    def at_level(self, level: int) -> "NodeLimits":
+    def at_level(self, level: int) -> NodeLimits:
         """Returns the limits in force. An upgrade alone must not reject what worked before."""
         if self.fitted is None or level < Since.FITTED_MEMORY:
             return self

@@ -24,7 +24,7 @@ Times are in microseconds on the node's monotonic clock. This module depends on 
 import heapq
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
 
@@ -53,8 +53,6 @@ the arrival of a push and its commit would get the job only with the next heartb
 """
 SPARE_TIMERS: Final = 1_000
 """The heap is rebuilt when obsolete timers outnumber the others by this many."""
-
-PartT = TypeVar("PartT")
 
 
 class Turn:
@@ -112,7 +110,7 @@ class TicketHolder:
 class NodePart(TicketHolder):
     """One feature of a node. Its constructor takes only `parts`, and gets the rest from there."""
 
-    def __init__(self, parts: "NodeParts") -> None:
+    def __init__(self, parts: NodeParts) -> None:
         self.parts = parts
         self.is_awake = True
         self.timer_at: int | None = None
@@ -243,7 +241,7 @@ class NodeParts:
         for each in objects:
             self._by_type[type(each)] = each
 
-    def get(self, kind: type[PartT]) -> PartT:
+    def get[PartT](self, kind: type[PartT]) -> PartT:
         """Returns the node's part or shared object of a class.
 
         A part is built on first use, so its constructor may ask for one that is listed later.

@@ -2,7 +2,6 @@
 
 import enum
 from collections.abc import Mapping, Sequence
-from typing import TypeAlias
 
 import msgspec
 
@@ -51,12 +50,22 @@ class Shaped(msgspec.Struct, frozen=True, gc=False):
     """A reply whose form differs between RESP2 and RESP3, with its items in one flat array."""
 
     shape: Shape
-    items: "Sequence[Reply]"
+    items: Sequence[Reply]
 
 
-Reply: TypeAlias = (
-    "int | float | bytes | str | ErrorReply | SimpleString | NullArray | DoubleText | Shaped "
-    "| Sequence[Reply] | Mapping[str, Reply] | None"
+type Reply = (
+    int
+    | float
+    | bytes
+    | str
+    | ErrorReply
+    | SimpleString
+    | NullArray
+    | DoubleText
+    | Shaped
+    | Sequence[Reply]
+    | Mapping[str, Reply]
+    | None
 )
 """A command's reply. A str is sent as a UTF-8 bulk string. Only scripts return a bool."""
 

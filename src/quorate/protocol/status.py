@@ -506,7 +506,8 @@ class NodeStatus(msgspec.Struct, frozen=True):
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Makes `dict(status)` return JSON-compatible values. FastAPI also tries that call."""
-        return iter(msgspec.to_builtins(self).items())
+        fields: dict[str, Any] = msgspec.to_builtins(self)
+        return iter(fields.items())
 
 
 class Statistics(msgspec.Struct):

@@ -33,6 +33,7 @@ import uvloop
 
 from quorate.client.connection.access import Access
 from quorate.client.core.engine.cluster_pin import ClusterPin
+from quorate.client.core.engine.interface import Core
 from quorate.client.core.engine.route import KnownCluster, Profile, Route
 from quorate.client.core.outages import OutageWatch
 from quorate.client.drivers.event_loop import FixedLoopDriver
@@ -40,7 +41,7 @@ from quorate.node.monitoring.metrics import family_lines
 from quorate.protocol.addresses import DEFAULT_PORT
 from quorate.proxy.certificates import Certificates, CertifiedDialer, TlsFiles
 from quorate.proxy.client_socket import ProxySocket
-from quorate.proxy.core.links import MAX_POOLED_LINKS, CoreT, ReplyMeter
+from quorate.proxy.core.links import MAX_POOLED_LINKS, ReplyMeter
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
 from quorate.proxy.journal_files import JournalFiles, default_directory
@@ -250,7 +251,9 @@ class _ProxyServer:
     def call_later(self, delay_us: int, action: Callable[[], None]) -> None:
         asyncio.get_running_loop().call_later(delay_us / 1e6, action)
 
-    def drive(self, new_core: Callable[[], CoreT], meter: ReplyMeter) -> FixedLoopDriver[CoreT]:
+    def drive[CoreT: Core](
+        self, new_core: Callable[[], CoreT], meter: ReplyMeter
+    ) -> FixedLoopDriver[CoreT]:
         driver = FixedLoopDriver(
             new_core, self._dialer.with_parser(meter.new_parser), self._cluster
         )

@@ -134,7 +134,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
 
     # ------------------------------------------------------------------ the next configuration
 
-    def with_learner(self, member: Member, *, promote: bool) -> "Configuration":
+    def with_learner(self, member: Member, *, promote: bool) -> Configuration:
         """Adds a learner; with `promote`, it becomes a voter once it has caught up.
 
         Raises:
@@ -167,7 +167,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
             promoting=(*self.promoting, member.id) if promote else self.promoting,
         )
 
-    def with_promoting(self, node: NodeId) -> "Configuration":
+    def with_promoting(self, node: NodeId) -> Configuration:
         """Marks a learner for promotion once it has caught up.
 
         Raises:
@@ -178,7 +178,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
             return self
         return msgspec.structs.replace(self, promoting=(*self.promoting, node))
 
-    def with_voter(self, node: NodeId) -> "Configuration":
+    def with_voter(self, node: NodeId) -> Configuration:
         """Makes a learner a voter.
 
         Raises:
@@ -192,7 +192,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
             promoting=tuple(other for other in self.promoting if other != node),
         )
 
-    def without(self, node: NodeId) -> "Configuration":
+    def without(self, node: NodeId) -> Configuration:
         """Removes a member.
 
         Raises:
@@ -213,7 +213,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
             removed=(*self.removed, gone.data_id)[-MAX_REMOVED:] if gone.data_id else self.removed,
         )
 
-    def with_member(self, member: Member) -> "Configuration":
+    def with_member(self, member: Member) -> Configuration:
         """Replaces the details of a member, for example its addresses.
 
         Raises:
@@ -227,7 +227,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
             learners=tuple(member if other.id == member.id else other for other in self.learners),
         )
 
-    def may_follow(self, other: "Configuration") -> bool:
+    def may_follow(self, other: Configuration) -> bool:
         """Whether this may come right after `other`: they differ by one voter at most.
 
         A voter whose data id changes counts as two: one server leaves and another joins.

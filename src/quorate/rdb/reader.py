@@ -22,7 +22,6 @@ from quorate.rdb.values import (
     Field,
     HashValue,
     ListValue,
-    MemberT,
     RdbValue,
     SetValue,
     SortedSetValue,
@@ -304,7 +303,7 @@ def _skip_module_items(scanner: Scanner) -> None:
 # ---------------------------------------------------------------------- the types by number
 
 
-def _collection(
+def _collection[MemberT](
     kind: Callable[[Iterable[MemberT]], RdbValue],
     members_in: Callable[[Scanner], Iterator[MemberT]],
 ) -> _ReadValue:

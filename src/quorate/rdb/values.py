@@ -5,11 +5,9 @@ times are Unix times in milliseconds.
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Annotated, NamedTuple, TypeVar
+from typing import Annotated, NamedTuple
 
 import msgspec
-
-MemberT = TypeVar("MemberT")
 
 PART_MEMBERS = 1_000
 PART_BYTES = 256 * 1024
@@ -122,7 +120,7 @@ def item_bytes(item: StreamItem) -> int:
     return len(item.name) if isinstance(item, GroupItem) else 0
 
 
-def parts_of(
+def parts_of[MemberT](
     members: Iterable[MemberT], size_of: Callable[[MemberT], int]
 ) -> Iterator[list[MemberT]]:
     """Yields the members in parts, none of which is empty."""

@@ -6,13 +6,13 @@ Only a log entry can expire a key, so the leader appends an empty entry when a d
 still find it.
 """
 
-from typing import Final, Generic
+from typing import Final
 
 from quorate.raft.core import Raft
 from quorate.raft.entry import EntryKind
 from quorate.replica.outcomes import ReadReady
 from quorate.replica.reads import IndexedReads
-from quorate.replica.replicated_state import QueryT, ReplicatedState, ResultT
+from quorate.replica.replicated_state import ReplicatedState
 
 EXPIRY_INTERVAL_US: Final = 50_000
 """The leader appends entries for expiring keys no more often than this."""
@@ -22,7 +22,7 @@ RETRY_US: Final = 2_000
 """How long a read of an overdue key waits before it requests another read index."""
 
 
-class ExpiryEntries(Generic[QueryT, ResultT]):
+class ExpiryEntries[QueryT, ResultT]:
     """Appends the entries that the state machine needs, if this node leads."""
 
     def __init__(self, raft: Raft) -> None:
@@ -81,7 +81,7 @@ class ExpiryEntries(Generic[QueryT, ResultT]):
         self._checked_index = raft.last_index
 
 
-class OverdueReads(Generic[QueryT, ResultT]):
+class OverdueReads[QueryT, ResultT]:
     """Holds back the reads of overdue keys, and retries them.
 
     A retry requests a new read index, which also makes the leader append the entry sooner and

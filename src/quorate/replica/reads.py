@@ -7,15 +7,11 @@ no read index: it is answered just before this node applies the write that follo
 
 from collections import deque
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from quorate.replica.outcomes import ReadAnswered, ReadReady
 
-QueryT = TypeVar("QueryT")
-ResultT = TypeVar("ResultT")
 
-
-class IndexedReads(Generic[QueryT]):
+class IndexedReads[QueryT]:
     """Reads that wait for a read index (Raft §6.4) and then until its entry is applied.
 
     Reads that arrive while an index is requested share the next one.
@@ -85,7 +81,7 @@ class IndexedReads(Generic[QueryT]):
         return ready
 
 
-class ReadsBeforeWrites(Generic[QueryT, ResultT]):
+class ReadsBeforeWrites[QueryT, ResultT]:
     """Reads that are answered just before the write that follows them is executed.
 
     A read that a client sent before a write must not see that write, and a read sent after it must.

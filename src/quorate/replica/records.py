@@ -33,14 +33,14 @@ class Calendar(NamedTuple):
         """The shown Unix time minus cluster time."""
         return self.stored_offset_ms + self.shift_ms
 
-    def caught_up(self, entry: Entry, date_ms: int) -> "Calendar":
+    def caught_up(self, entry: Entry, date_ms: int) -> Calendar:
         """Advances both Unix times after an outage, so that keys expire. Never moves them back."""
         behind_ms = date_ms - entry.time_ms - self.offset_ms
         if not date_ms or behind_ms <= 0:
             return self
         return self._replace(stored_offset_ms=self.stored_offset_ms + behind_ms)
 
-    def corrected(self, entry: Entry, date_ms: int) -> "Calendar":
+    def corrected(self, entry: Entry, date_ms: int) -> Calendar:
         """Sets the shown Unix time as of an entry, and leaves the stored time unchanged."""
         shift_ms = date_ms - entry.time_ms - self.stored_offset_ms
         return Calendar(self.stored_offset_ms, shift_ms, entry.index)

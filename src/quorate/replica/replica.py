@@ -25,7 +25,7 @@ then the failed state stays in place and counts as busy, so that no read sees an
 """
 
 from collections.abc import Callable
-from typing import Final, Generic
+from typing import Final
 
 from mypy_extensions import mypyc_attr
 
@@ -51,13 +51,7 @@ from quorate.replica.pace import Pace
 from quorate.replica.pressure import MemoryPressure
 from quorate.replica.reads import IndexedReads, ReadsBeforeWrites
 from quorate.replica.records import LevelChange
-from quorate.replica.replicated_state import (
-    QueryT,
-    ReplicatedState,
-    ResultT,
-    StateInUse,
-    encode_level,
-)
+from quorate.replica.replicated_state import ReplicatedState, StateInUse, encode_level
 from quorate.replica.rounds import REPEAT
 from quorate.replica.settings import NEVER, ReplicaLimits, SnapshotSettings
 from quorate.replica.snapshot_taker import SnapshotTaker
@@ -108,7 +102,7 @@ class ReplicaReady:
         """Make this durable before doing anything else."""
 
 
-class Replica(Generic[QueryT, ResultT]):
+class Replica[QueryT, ResultT]:
     """One node's replica. Attributes are read-only, except for `tasks`, `digester` and `guard`.
 
     Args:

@@ -14,7 +14,7 @@ import hashlib
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import chain, repeat
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -36,10 +36,6 @@ from quorate.replica.state_machine import (
 )
 from quorate.wire.announcement import LEVELS, describe_rules
 
-QueryT = TypeVar("QueryT")
-ResultT = TypeVar("ResultT")
-
-
 _DATA: Final = EntryKind.DATA
 _encoder: Final = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(StateSection)
@@ -52,7 +48,7 @@ It allows about 30,000 keys a second. With shorter pauses, commands wait noticea
 """
 
 
-class ReplicatedState(Generic[QueryT, ResultT]):
+class ReplicatedState[QueryT, ResultT]:
     """Applies committed entries to a machine and its sessions. Nothing else may change them."""
 
     def __init__(
@@ -348,7 +344,7 @@ class ReplicatedState(Generic[QueryT, ResultT]):
         return self._sessions.open_session(operation, index=index, time_ms=self._time_ms)
 
 
-class StateInUse(Generic[QueryT, ResultT]):
+class StateInUse[QueryT, ResultT]:
     """Holds a node's current state, the state being restored, and old states to be freed."""
 
     def __init__(self, new_state: Callable[[], ReplicatedState[QueryT, ResultT]]) -> None:

@@ -81,11 +81,11 @@ class Session:
         """The computed memory of the stored replies."""
         return self.reply_bytes + REPLY_MEMORY_BYTES * len(self.stored)
 
-    def copy(self) -> "Session":
+    def copy(self) -> Session:
         """Returns a copy of the session as it is now. It shares the replies, which never change."""
         return Session(*self.numbers, self.stored.copy())
 
-    def pieces(self) -> Iterator["Session"]:
+    def pieces(self) -> Iterator[Session]:
         """Splits the session by its replies, into pieces not much larger than a section."""
         stored: dict[int, tuple[int, bytes]] = {}
         size = 0

@@ -121,7 +121,7 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
         """How far the log may exceed its bound while a follower catches up."""
         return (self.sending_factor - 1) * max(self.max_raft_state, self.sending_unit_bytes)
 
-    def of_node(self, node: NodeId) -> "SnapshotSettings":
+    def of_node(self, node: NodeId) -> SnapshotSettings:
         """Returns these settings for one of several nodes that share them.
 
         The logs of all nodes grow at the same rate, so with the same bound all nodes would take

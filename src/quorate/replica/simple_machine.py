@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
 from itertools import chain, islice
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.msgpack import Ext
@@ -17,8 +17,6 @@ from quorate.replica.state_machine import SECTION_BYTES, SnapshotRefusedError
 
 _LENGTH_BYTES = 8
 
-QueryT = TypeVar("QueryT")
-ResultT = TypeVar("ResultT")
 
 SAMPLED_ITEMS = 64
 """A sample takes this many items from the end of each container, where the newest usually are."""
@@ -33,7 +31,7 @@ _INTEGERS = range(-(2**63), 2**64)
 _log = logging.getLogger("quorate")
 
 
-class SimpleMachine(ABC, Generic[QueryT, ResultT]):
+class SimpleMachine[QueryT, ResultT](ABC):
     """A state machine whose whole state is the value of `state`.
 
     `state` can hold what MessagePack can encode: None, numbers, str, bytes, lists and dicts. It is
@@ -66,7 +64,7 @@ class SimpleMachine(ABC, Generic[QueryT, ResultT]):
     @staticmethod
     def __followed_by_check(name: str, method: Callable[..., Any]) -> Callable[..., Any]:
         @functools.wraps(method)
-        def checked(self: "SimpleMachine[Any, Any]", /, *args: object, **kwargs: object) -> object:
+        def checked(self: SimpleMachine[Any, Any], /, *args: object, **kwargs: object) -> object:
             result = method(self, *args, **kwargs)
             # If a subclass overrides the method, the state is complete only after the override.
             if getattr(type(self), name) is checked and self.__is_checked():
@@ -76,7 +74,7 @@ class SimpleMachine(ABC, Generic[QueryT, ResultT]):
         return checked
 
     @property
-    def __check(self) -> "_PlainValueCheck":
+    def __check(self) -> _PlainValueCheck:
         if "_plain_values" not in self.__dict__:  # a subclass need not call `super().__init__`
             self.__dict__["_plain_values"] = _PlainValueCheck(type(self).__name__)
         check: _PlainValueCheck = self.__dict__["_plain_values"]

@@ -13,7 +13,7 @@ that entry.
 import struct
 from collections.abc import Callable, Iterator
 from traceback import walk_tb
-from typing import NamedTuple, Protocol, Self, TypeVar, runtime_checkable
+from typing import NamedTuple, Protocol, Self, runtime_checkable
 
 import msgspec
 
@@ -22,8 +22,6 @@ from quorate.wire.announcement import MachineVersion
 SECTION_BYTES = 64 * 1024
 """About how many bytes of a snapshot one section holds."""
 
-QueryT_contra = TypeVar("QueryT_contra", contravariant=True)
-ResultT_co = TypeVar("ResultT_co", covariant=True)
 
 MEMORY_RESERVE = [bytes(4 * 1024 * 1024)]
 """Freed after a failure, so that a process that is out of memory can still report the command.
@@ -34,7 +32,7 @@ _FIELD_BYTES = 8
 _PLACE = struct.Struct(">QQ")
 
 
-class StateMachine(Protocol[QueryT_contra, ResultT_co]):
+class StateMachine[QueryT, ResultT](Protocol):
     """A deterministic state machine: its state and replies depend only on the commands applied.
 
     Every node applies the same commands in the same order, and must reach exactly the same state. A
@@ -59,7 +57,7 @@ class StateMachine(Protocol[QueryT_contra, ResultT_co]):
         """
         ...
 
-    def query(self, query: QueryT_contra, /) -> ResultT_co:
+    def query(self, query: QueryT, /) -> ResultT:
         """Answers a read without changing the state. Queries and results are never encoded."""
         ...
 
@@ -183,7 +181,7 @@ class NewHistory(NamedTuple):
     """The Unix time on the computer that made the new cluster."""
     least_token: int = 0
     """The operator's lower bound for the new cluster's tokens; 0 if there is none."""
-    skipped: "tuple[Place, ...]" = ()
+    skipped: tuple[Place, ...] = ()
     """The steps that an application's machine must skip (`replica.failures`)."""
 
     def encode(self) -> bytes:

@@ -274,7 +274,7 @@ def _results_of(batch: _Batch, data: bytes) -> tuple[OperationResult, ...] | Non
         return None
     if len(results) != len(batch.operations):
         return None
-    fit = all(map(_fits, results, batch.operations))
+    fit = all(map(_fits, results, batch.operations, strict=False))
     return results if fit else None
 
 

@@ -136,7 +136,7 @@ class Replay:
 
 
 ReadPiece = Callable[[Piece], PieceContents | DamageError]
-ReadAll = Callable[[ReadPiece, Iterable[Piece]], Generator[PieceContents | DamageError, None, None]]
+ReadAll = Callable[[ReadPiece, Iterable[Piece]], Generator[PieceContents | DamageError]]
 """Like `map`; it may read ahead in threads."""
 
 
@@ -151,9 +151,7 @@ class Stretch(NamedTuple):
     """The latest index in any of the pieces; 0 if there are none."""
 
 
-def _one_by_one(
-    read: ReadPiece, pieces: Iterable[Piece]
-) -> Generator[PieceContents | DamageError, None, None]:
+def _one_by_one(read: ReadPiece, pieces: Iterable[Piece]) -> Generator[PieceContents | DamageError]:
     yield from map(read, pieces)
 
 
@@ -215,7 +213,7 @@ class ArchiveReader:
                         farthest = contents
         return replay.index == until
 
-    def read_intact(self, pieces: Iterable[Piece]) -> Generator[PieceContents, None, None]:
+    def read_intact(self, pieces: Iterable[Piece]) -> Generator[PieceContents]:
         """Yields the contents of the pieces that are not damaged."""
         with closing(self._read_all(self._read, pieces)) as all_contents:
             yield from (each for each in all_contents if not isinstance(each, DamageError))

@@ -12,10 +12,6 @@ from concurrent.futures import Future
 from functools import partial
 from itertools import islice
 from queue import SimpleQueue
-from typing import TypeVar
-
-ItemT = TypeVar("ItemT")
-ResultT = TypeVar("ResultT")
 
 READ_AHEAD = 8
 """How many items `map_ahead` works on at a time."""
@@ -40,14 +36,14 @@ def report_failure(task: asyncio.Task[None]) -> None:
         task.result()
 
 
-def in_background(work: Callable[[], ResultT]) -> "asyncio.Future[ResultT]":
+def in_background[ResultT](work: Callable[[], ResultT]) -> asyncio.Future[ResultT]:
     """Starts work in a thread at once. Cancelling the future does not stop the work."""
     return asyncio.wrap_future(_start(work))
 
 
-def map_ahead(
+def map_ahead[ItemT, ResultT](
     work: Callable[[ItemT], ResultT], items: Iterable[ItemT]
-) -> Generator[ResultT, None, None]:
+) -> Generator[ResultT]:
     """Like `map`, but processes the next items in background threads."""
     started = (_start(partial(work, item)) for item in items)
     pending = deque(islice(started, READ_AHEAD))
@@ -68,7 +64,7 @@ class WorkerThread:
         self._tasks: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
-    def submit(self, work: Callable[[], ResultT]) -> "Future[ResultT]":
+    def submit[ResultT](self, work: Callable[[], ResultT]) -> Future[ResultT]:
         """Runs the work after all earlier work."""
         task, future = _as_task(work)
         self.start(task)
@@ -92,14 +88,14 @@ class WorkerThread:
             del task  # frees the function's data while the thread is idle
 
 
-def _start(work: Callable[[], ResultT]) -> "Future[ResultT]":
+def _start[ResultT](work: Callable[[], ResultT]) -> Future[ResultT]:
     """Starts a daemon thread. An executor's threads would delay the exit if they hang."""
     task, future = _as_task(work)
     threading.Thread(target=task, name="background", daemon=True).start()
     return future
 
 
-def _as_task(work: Callable[[], ResultT]) -> "tuple[Callable[[], None], Future[ResultT]]":
+def _as_task[ResultT](work: Callable[[], ResultT]) -> tuple[Callable[[], None], Future[ResultT]]:
     """Returns a function for a thread, and the future that gets the outcome of the work."""
     future: Future[ResultT] = Future()
     future.set_running_or_notify_cancel()

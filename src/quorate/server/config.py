@@ -128,7 +128,7 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     def peer_sockets(self) -> tuple[str, ...]:
         return self.listen_peer or (self.peer_address,)
 
-    def joining(self, servers: tuple[str, ...]) -> "ServerConfig":
+    def joining(self, servers: tuple[str, ...]) -> ServerConfig:
         """Returns a copy whose `join` begins with these client addresses."""
         return msgspec.structs.replace(self, join=tuple(dict.fromkeys((*servers, *self.join))))
 

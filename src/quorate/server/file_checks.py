@@ -285,6 +285,6 @@ def _why_distrusted(context: ssl.SSLContext, address: str) -> str:
             connection.recv(1)
     except ssl.SSLError as error:
         return describe_failure(error) if is_about_certificate(error) else ""
-    except (OSError, UnicodeError):  # the links themselves report a node that cannot be reached
+    except OSError, UnicodeError:  # the links themselves report a node that cannot be reached
         pass
     return ""

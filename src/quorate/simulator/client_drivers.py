@@ -7,7 +7,7 @@ a lost reply, or a request that arrives long after its sender abandoned the conn
 import random
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.interface import Arguments, Connect, Core, DriverCall, Ticket
@@ -22,7 +22,6 @@ from quorate.simulator.machines.network import Dial
 from quorate.simulator.machines.process import Timers
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command, encode_commands
 
-CoreT = TypeVar("CoreT", bound=Core)
 OnResult = Callable[[Any], None]
 """Receives the result of a call, or its error."""
 _LOCAL_ROUND_TRIP_US = 100
@@ -46,7 +45,7 @@ class Client(Protocol):
         """Whether every call has ended."""
 
 
-class SimulatedDriver(Generic[CoreT]):
+class SimulatedDriver[CoreT: Core]:
     """A `CoreDriver` on the simulated network."""
 
     def __init__(
@@ -55,7 +54,7 @@ class SimulatedDriver(Generic[CoreT]):
         *,
         dial: Dial,
         timers: Timers,
-        client: "SimulatedClientLinks | None" = None,
+        client: SimulatedClientLinks | None = None,
     ) -> None:
         self.core = core
         self.on_turn: Callable[[], None] = lambda: None
@@ -261,7 +260,7 @@ class SimulatedClientLinks:
     def new_subscriber(self) -> SimulatedDriver[SubscriberCore]:
         return self.drive(SubscriberCore(self._route, self._rng, None))
 
-    def drive(self, core: CoreT) -> SimulatedDriver[CoreT]:
+    def drive[CoreT: Core](self, core: CoreT) -> SimulatedDriver[CoreT]:
         return SimulatedDriver(core, dial=self._dial, timers=self._timers, client=self)
 
     def break_connections(self) -> None:

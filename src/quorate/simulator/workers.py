@@ -12,13 +12,9 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from multiprocessing.connection import Connection
 from multiprocessing.connection import wait as wait_for_connections
-from typing import TypeVar
-
-Task = TypeVar("Task")
-Result = TypeVar("Result")
 
 
-def run_on_all_cores(
+def run_on_all_cores[Task, Result](
     tasks: Sequence[Task], work: Callable[[Task], Result]
 ) -> Iterator[tuple[Task, Result]]:
     """Starts `work` on the items in order, and yields (item, result) in order of completion."""
@@ -65,7 +61,7 @@ def _end_with(lifeline: Connection) -> None:
     os._exit(1)
 
 
-def _in_order_of_completion(
+def _in_order_of_completion[Task, Result](
     executor: ProcessPoolExecutor,
     tasks: Sequence[Task],
     work: Callable[[Task], Result],

@@ -114,13 +114,13 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
         is_embedded = self.members and not any(member.client_address for member in self.members)
         return UNNAMED_MACHINE if is_embedded else ""
 
-    def with_peer(self, node: NodeId, data_id: str) -> "Identity":
+    def with_peer(self, node: NodeId, data_id: str) -> Identity:
         """Returns a copy that records a peer's `data_id`, or `self` if it is already recorded."""
         if self.peer_data_ids.get(node) == data_id:
             return self
         return msgspec.structs.replace(self, peer_data_ids={**self.peer_data_ids, node: data_id})
 
-    def with_next_boot(self) -> "Identity":
+    def with_next_boot(self) -> Identity:
         """Returns a copy with `boot` incremented."""
         return msgspec.structs.replace(self, boot=self.boot + 1)
 

@@ -119,7 +119,7 @@ def read_metadata(file: Readable, location: str) -> SnapshotMetadata:
     return _read_header(file, location)[0]
 
 
-def read_sections(file: Readable, location: str) -> Generator[bytes, None, None]:
+def read_sections(file: Readable, location: str) -> Generator[bytes]:
     """Yields the sections as it reads them.
 
     The snapshot is known to be intact only after the last section has been read.

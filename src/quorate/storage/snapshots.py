@@ -293,7 +293,7 @@ class Snapshots:
             self._mark_damaged(complete)
             raise
 
-    def sections(self) -> Generator[bytes, None, None]:
+    def sections(self) -> Generator[bytes]:
         """Yields the sections of the newest snapshot as it reads them.
 
         All come from one snapshot, even if a newer one is completed meanwhile. The snapshot is
@@ -392,7 +392,7 @@ def _is_snapshot_of(metadata: SnapshotMetadata, file: File, location: str) -> bo
     return False
 
 
-def _read_and_close(file: File, location: str) -> Generator[bytes, None, None]:
+def _read_and_close(file: File, location: str) -> Generator[bytes]:
     """Yields an empty section and then those of the file.
 
     The caller fetches the empty one at once, because only a generator that has begun closes its

@@ -90,7 +90,7 @@ class WriteAheadLog:
     @classmethod
     def open(
         cls, disk: Disk, log: RecoveredLog, *, segment_size: int = DEFAULT_SEGMENT_SIZE
-    ) -> "WriteAheadLog":
+    ) -> WriteAheadLog:
         """Makes a log that `recover_log` read durable and ready for the next write.
 
         Dead segments may be left; see `has_dead_segments`.

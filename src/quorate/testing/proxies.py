@@ -34,7 +34,7 @@ class ProxyTable(msgspec.Struct, frozen=True):
     """Maps a connecting node, and then the peer address it wants to reach, to a proxy address."""
 
     @staticmethod
-    def load(path: Path) -> "ProxyTable":
+    def load(path: Path) -> ProxyTable:
         return _decoder.decode(path.read_bytes())
 
     def save(self, path: Path) -> None:

@@ -169,7 +169,7 @@ def _parse(text: bytes, number: int) -> _ManifestLine:
         arguments = split_inline(text.strip())
         fields = dict(zip(map(bytes.lower, arguments[::2]), arguments[1::2], strict=True))
         line = _ManifestLine(fields[b"file"], int(fields[b"seq"]), fields[b"type"])
-    except (ProtocolError, KeyError, ValueError):
+    except ProtocolError, KeyError, ValueError:
         raise _damaged(f"line {number} cannot be read") from None
     if line.kind not in {_BASE, _INCR, _HISTORY} or b"/" in line.name or b"\0" in line.name:
         raise _damaged(f"line {number} cannot be read")

@@ -10,7 +10,7 @@ error. Data that cannot be decoded is called damaged only if its checksum does n
 import contextlib
 import re
 from collections.abc import Generator, Iterator
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -80,7 +80,7 @@ class Opcode:
 
 def read_records(
     stream: ByteStream, auxiliary: dict[bytes, bytes] | None = None
-) -> Generator[Record, None, None]:
+) -> Generator[Record]:
     """Yields all records in RDB data, including expired keys, without reading past its end.
 
     The checksum comes last, so the records are verified only once all have been read.
@@ -127,7 +127,7 @@ def _diagnosis(error: RdbError, scanner: Scanner) -> str:
 
 def read_dump(
     payload: bytes, *, database: int, key: bytes, deadline_ms: int | None = None
-) -> Generator[Record, None, None]:
+) -> Generator[Record]:
     """Yields the records of a key from the payload of `DUMP` or `RESTORE`.
 
     Raises:
@@ -145,7 +145,7 @@ def read_dump(
         content.check_end()
 
 
-def read_libraries(payload: bytes) -> Generator[LibraryRecord, None, None]:
+def read_libraries(payload: bytes) -> Generator[LibraryRecord]:
     """Yields the libraries in the payload of `FUNCTION DUMP` or `FUNCTION RESTORE`.
 
     Raises:
@@ -228,7 +228,7 @@ class _Items:
         key, member, self._expiring_member = self._last_key, self._expiring_member, None
         if key is None or member is None or not re.fullmatch(rb"-?\d{1,19}", time_ms):
             raise self._scanner.damaged("a deadline of KeyDB lacks its key, member or time")
-        head = msgspec.structs.asdict(key) | {"is_first": False}
+        head: dict[str, Any] = msgspec.structs.asdict(key) | {"is_first": False}
         if self._is_hash:
             return HashRecord(**head, fields=[], field_deadlines_ms={member: int(time_ms)})
         return UnsupportedRecord(**head, type_name="set with expiring members (KeyDB)")

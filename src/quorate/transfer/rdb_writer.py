@@ -112,7 +112,7 @@ class RdbFile:
                 self._write_members(writer, head, totals, chain.from_iterable(parts))
 
     def _write_members(
-        self, writer: Writer, head: KeyRecord, totals: "_Totals", members: Iterator[Any]
+        self, writer: Writer, head: KeyRecord, totals: _Totals, members: Iterator[Any]
     ) -> None:
         if isinstance(head, ListRecord):
             writer.add_list(totals.count, members)

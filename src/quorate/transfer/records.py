@@ -12,7 +12,6 @@ import msgspec
 from quorate.rdb.values import (
     HashValue,
     ListValue,
-    MemberT,
     RdbValue,
     SetValue,
     SortedSetValue,
@@ -158,7 +157,7 @@ def _common(head: KeyRecord, part: int = 0) -> _Common:
     )
 
 
-def _parts(
+def _parts[MemberT](
     head: KeyRecord, members: Iterable[MemberT], size_of: Callable[[MemberT], int]
 ) -> Iterator[tuple[_Common, list[MemberT]]]:
     for number, part in enumerate(parts_of(members, size_of)):

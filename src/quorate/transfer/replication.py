@@ -69,7 +69,7 @@ class ChangeParser:
                 # Redis always uses the shortest encoding, so re-encoding gives the length it sent.
                 self._parsed += len(hiredis.pack_command(tuple(arguments)))
                 return arguments
-        except (hiredis.ProtocolError, TypeError):
+        except hiredis.ProtocolError, TypeError:
             pass
         raise SourceError(
             f"the source sent something that is not a command, at offset {self._parsed}"

@@ -8,7 +8,7 @@ mean nothing in another cluster.
 from collections.abc import Generator, Iterable, Iterator
 from io import BytesIO
 from itertools import chain, groupby
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -50,8 +50,6 @@ from quorate.transfer.records import (
 from quorate.transfer.spool import OpenSpool, spooled
 from quorate.wire.announcement import LEVELS
 
-CollectionT = TypeVar("CollectionT", bound=Collection)
-
 _state_decoder = msgspec.msgpack.Decoder(StateSection)
 _section_decoder = msgspec.msgpack.Decoder(Section)
 
@@ -65,9 +63,7 @@ class _Part(NamedTuple):
     shift_ms: int
 
 
-def records_of(
-    sections: Iterator[bytes], open_spool: OpenSpool = BytesIO
-) -> Generator[Record, None, None]:
+def records_of(sections: Iterator[bytes], open_spool: OpenSpool = BytesIO) -> Generator[Record]:
     """Yields the data that existed when a snapshot was taken, without expired keys and fields.
 
     Args:
@@ -191,7 +187,7 @@ def _string_record(head: KeyRecord, parts: Iterable[object]) -> StringRecord:
     )
 
 
-def _restored(kind: type[CollectionT], part: object) -> CollectionT:
+def _restored[CollectionT: Collection](kind: type[CollectionT], part: object) -> CollectionT:
     if (packed := packed_in(part)) is not None:
         return kind(packed)
     collection = kind()

@@ -7,11 +7,9 @@ members. In both cases, an export must see the last part before it can write the
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from itertools import chain, islice
-from typing import IO, Any, Final, TypeVar
+from typing import IO, Any, Final
 
 import msgspec
-
-PartT = TypeVar("PartT")
 
 OpenSpool = Callable[[], AbstractContextManager[IO[bytes]]]
 """Opens an empty temporary file for writing and reading."""
@@ -24,7 +22,7 @@ _decode: Final = msgspec.msgpack.Decoder().decode
 
 
 @contextmanager
-def spooled(open_spool: OpenSpool, parts: Iterable[PartT]) -> Iterator[Iterator[PartT]]:
+def spooled[PartT](open_spool: OpenSpool, parts: Iterable[PartT]) -> Iterator[Iterator[PartT]]:
     """Consumes all parts, and yields an iterator that returns them again.
 
     The parts must be plain data. A tuple in a part may come back as a list.

@@ -42,7 +42,7 @@ class Levels(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """Returns the number of the draft of a level; 0 if the level is released."""
         return self.draft if level == self.highest else 0
 
-    def latest_shared(self, other: "Levels") -> int:
+    def latest_shared(self, other: Levels) -> int:
         """Returns the highest level with the same rules on both sides, ignoring `lowest`."""
         level = min(self.highest, other.highest)
         return level if self.draft_of(level) == other.draft_of(level) else level - 1

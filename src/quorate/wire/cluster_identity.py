@@ -25,7 +25,7 @@ class ClusterIdentity(msgspec.Struct, frozen=True):
     is_always_known: bool = False
     predecessors: tuple[Predecessor, ...] = ()
 
-    def matches(self, other: "ClusterIdentity") -> bool:
+    def matches(self, other: ClusterIdentity) -> bool:
         """Whether both describe one cluster, which may have gained its identity in between."""
         if self.cluster_id != other.cluster_id:
             return False
@@ -34,7 +34,7 @@ class ClusterIdentity(msgspec.Struct, frozen=True):
         is_related = self.succeeds(other) or other.succeeds(self)
         return not (self.is_always_known or other.is_always_known or is_related)
 
-    def succeeds(self, other: "ClusterIdentity") -> bool:
+    def succeeds(self, other: ClusterIdentity) -> bool:
         """Whether this cluster was restored or recovered from the other, directly or not."""
         return any(
             each.cluster_id == other.cluster_id

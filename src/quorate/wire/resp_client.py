@@ -6,7 +6,7 @@ server, or another program that answers on the port, could exhaust the client's 
 
 import re
 from collections.abc import Callable, Iterable
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import hiredis
 from mypy_extensions import mypyc_attr
@@ -18,12 +18,12 @@ from quorate.wire.resp_limits import ReplyLimits
 from quorate.wire.resp_patterns import SMALL_REPLIES, read_number, small_replies
 from quorate.wire.resp_reply import array_header, encode_bulk
 
-ReceivedReply: TypeAlias = (
-    "bytes | int | float | ErrorReply | list[ReceivedReply] | dict[Any, ReceivedReply] | None"
+type ReceivedReply = (
+    bytes | int | float | ErrorReply | list[ReceivedReply] | dict[Any, ReceivedReply] | None
 )
 """Simple and bulk strings are both bytes. Only RESP3 has bools, floats and dicts."""
 
-_Item: TypeAlias = Any
+type _Item = Any
 """A reply, or the value that the parser's `status` or `error` callback returned for it."""
 
 _MAX_DEPTH: Final = 40  # the array nesting limit; a script's result nests up to 32 deep
@@ -259,7 +259,7 @@ class ReplyParser:
             raise ProtocolError("Protocol error: invalid line")
         try:
             return self._lines[kind](line[0]), end + 2
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             name = _LINE_NAMES.get(kind, "line")
             raise ProtocolError(f"Protocol error: invalid {name}") from None
 

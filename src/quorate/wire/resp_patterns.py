@@ -7,8 +7,7 @@ the lengths exactly as a parser does, at about the speed of hiredis, and the con
 cannot mislead it.
 
 At most one alternative matches at each point, so there is no backtracking and plain greedy repeats
-are enough. (Possessive repeats match incorrectly in Python 3.11.0 to 3.11.4,
-https://github.com/python/cpython/issues/106052.)
+are enough.
 """
 
 import re

@@ -7,7 +7,7 @@ nothing about individual commands.
 
 from collections.abc import Mapping, Sequence
 from io import BytesIO
-from typing import Final, Literal, TypeAlias, cast
+from typing import Final, Literal, cast
 
 from quorate.protocol import replies as values
 from quorate.protocol.doubles import format_double
@@ -22,7 +22,7 @@ from quorate.protocol.replies import (
 )
 from quorate.slices import pause_point
 
-RespVersion: TypeAlias = Literal[2, 3]
+type RespVersion = Literal[2, 3]
 """The protocol of a connection: 2 until the client sends `HELLO 3`."""
 
 OK: Final = b"+OK\r\n"

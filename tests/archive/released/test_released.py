@@ -13,7 +13,6 @@ from quorate.restore.points_in_time import PointInTime, verify_archive
 @pytest.fixture(params=["format-1"])
 def stored(request, tmp_path):
     with tarfile.open(Path(__file__).with_name(f"{request.param}.tar.gz")) as files:
-        files.extraction_filter = getattr(tarfile, "data_filter", None)  # from Python 3.11.4 on
         files.extractall(tmp_path)
     return tmp_path
 

@@ -1,4 +1,4 @@
-"""`quorate cert`, judged by OpenSSL with the strict rules of Python 3.13."""
+"""`quorate cert`, judged by OpenSSL with the strict rules of Python."""
 
 import contextlib
 import os

@@ -87,7 +87,6 @@ def _unpack(commit, source):
         tempfile.TemporaryDirectory(dir=source.parent) as directory,
         tarfile.open(fileobj=io.BytesIO(archive)) as files,
     ):
-        files.extraction_filter = getattr(tarfile, "data_filter", None)  # from Python 3.11.4 on
         files.extractall(directory)
         _write_metadata(Path(directory))
         with contextlib.suppress(OSError):  # another worker was quicker

@@ -59,7 +59,6 @@ def set_password(node):
 
 def unpack(sample, directory):
     with tarfile.open(sample) as files:
-        files.extraction_filter = getattr(tarfile, "data_filter", None)  # from Python 3.11.4 on
         files.extractall(directory)
 
 

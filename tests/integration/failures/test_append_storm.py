@@ -223,7 +223,7 @@ def append_once(client):
             except redis.exceptions.ResponseError as error:
                 if str(error).split(" ")[0] not in {"UNKNOWN", "NOTEXECUTED"}:
                     raise
-            except (redis.exceptions.ConnectionError, redis.exceptions.TimeoutError):
+            except redis.exceptions.ConnectionError, redis.exceptions.TimeoutError:
                 pass
             else:
                 return True

@@ -86,7 +86,7 @@ def test_full_registers_give_the_largest_integer(rank):
 def test_union_takes_the_highest_of_any_two_ranks():
     one = bytes(range(64)) * 256
     other = bytes(sorted(one))
-    assert union([one, other]) == bytes(map(max, one, other))
+    assert union([one, other]) == bytes(map(max, one, other, strict=False))
 
 
 @pytest.mark.long

@@ -29,7 +29,6 @@ SIZES = [3, 40, 140, 600, 460, 300, 240, 530, 0]
 @pytest.mark.parametrize("stored", [Hash().pack(), unpacked_form(Hash(), 8), Expiring(b"value", 1)])
 def test_stored_form_is_small_and_ignored_by_the_garbage_collector(stored):
     assert not gc.is_tracked(stored)
-    assert not gc.is_tracked({b"key": stored}) or sys.version_info >= (3, 14)  # tracks all dicts
     assert sys.getsizeof(stored) <= 48
 
 

@@ -1,7 +1,5 @@
 """The reply to each command over RESP2 and RESP3. The texts of errors are those of Redis 7."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import hiredis

@@ -1,7 +1,5 @@
 """`QUORATE.SERVERS`: the members' client addresses, and the log index at which they hold."""
 
-from __future__ import annotations
-
 from quorate.raft.configuration import Member, NodeId
 
 SECOND = 1_000_000

@@ -3,8 +3,6 @@
 Programs send such a command in one pipeline with the commands after it, and so do these tests.
 """
 
-from __future__ import annotations
-
 import pytest
 
 NO_DATABASE = (

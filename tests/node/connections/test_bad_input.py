@@ -1,7 +1,5 @@
 """Bad input harms only the client's own connection, and each request gets one reply."""
 
-from __future__ import annotations
-
 import time
 
 import hiredis

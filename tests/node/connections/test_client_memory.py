@@ -1,7 +1,5 @@
 """`ClientMemory` against a simple model that recomputes each sum."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -3,8 +3,6 @@
 The sizes of keys and values are in `test_commands`, those of requests in `tests/wire`.
 """
 
-from __future__ import annotations
-
 import gc
 import random
 import tracemalloc

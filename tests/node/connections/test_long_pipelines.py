@@ -1,7 +1,5 @@
 """Pipelines that take longer than the timeout of a command: each command has its own timeout."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The commands of one connection take effect, and are answered, in the order sent."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -4,8 +4,6 @@ Clients send pipelines in pieces, stop reading, break the protocol, send QUIT, o
 time. Afterwards no memory is counted for them any more, so new clients can use all of it.
 """
 
-from __future__ import annotations
-
 import random
 
 import hiredis

@@ -1,7 +1,5 @@
 """Writes of a plain connection that arrive together are submitted as one, with equal results."""
 
-from __future__ import annotations
-
 import hiredis
 import pytest
 from tests.node.memory_cluster import Cluster, encode

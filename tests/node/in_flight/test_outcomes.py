@@ -1,7 +1,5 @@
 """The reply to a command that times out, and whether the command may still be executed."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from tests.node.memory_cluster import LEVEL_1, Cluster

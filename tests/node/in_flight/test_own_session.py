@@ -6,8 +6,6 @@ interrupted or refused. Sessions expire, leaders change, clients disconnect, and
 In the end all faults stop, and copies of submissions that are still on their way are applied last.
 """
 
-from __future__ import annotations
-
 import random
 from types import SimpleNamespace
 

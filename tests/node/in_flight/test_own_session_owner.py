@@ -8,8 +8,6 @@ and the node stopped on an assertion. If the node had started more often with th
 would never have got a session.
 """
 
-from __future__ import annotations
-
 from quorate.codec.batch import OpenedSession, OpenSession
 from quorate.node.in_flight.own_session import OwnSession
 from quorate.node.limits import NodeLimits

@@ -1,7 +1,5 @@
 """The status commands, which each node answers by itself."""
 
-from __future__ import annotations
-
 import json
 
 import msgspec

@@ -1,7 +1,5 @@
 """Without forwarding, a node that does not lead refuses commands at once."""
 
-from __future__ import annotations
-
 import pytest
 from tests.node.memory_cluster import Cluster
 from tests.node.promises import Sent, check_promises

@@ -1,7 +1,5 @@
 """A node that is about to end: which commands it still answers, and how soon."""
 
-from __future__ import annotations
-
 from quorate.node.limits import NodeLimits
 from quorate.raft.settings import Settings
 

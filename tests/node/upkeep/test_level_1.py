@@ -1,7 +1,5 @@
 """A cluster that was upgraded and still has level 1 answers as the first release does."""
 
-from __future__ import annotations
-
 import pytest
 from tests.node.memory_cluster import LEVEL_1, SECOND, Cluster
 from tests.node.upkeep.test_levels import ask, restart, use_levels

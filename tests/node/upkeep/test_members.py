@@ -1,7 +1,5 @@
 """`QUORATE.MEMBER`: which members can be added, removed and promoted, and when the leader acts."""
 
-from __future__ import annotations
-
 import pytest
 from tests.node.memory_cluster import Cluster
 

@@ -43,7 +43,7 @@ _HARM_ON_REDIS = {
     ("arq", Fault.OVERLOAD): _CRASH,
     ("arq", Fault.ONE_NODE): _CRASH,
     ("arq", Fault.NO_NODE): _CRASH,
-    # It cancels its jobs at SIGTERM. With Python 3.11, its main loop can miss the cancellation.
+    # It cancels its jobs at SIGTERM.
     ("arq", Fault.DRAIN): _CRASH,
     # After a disconnect, Celery redelivers its unacknowledged tasks, perhaps after an hour.
     ("celery", Fault.PROXY_RESTART): {Harm.STRANDED, Harm.RERUN},

@@ -1,7 +1,5 @@
 """Which pieces of a snapshot are written, compared with a receiver that keeps them all."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """A follower's requests to its leader: which answer settles which read, and what times out."""
 
-from __future__ import annotations
-
 import pytest
 from tests.raft.cluster import durable_state
 

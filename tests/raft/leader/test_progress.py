@@ -1,7 +1,5 @@
 """What a leader knows of one follower: slots, expiry, and the next entry to send."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

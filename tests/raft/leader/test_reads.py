@@ -1,7 +1,5 @@
 """Rounds of confirmations for reads at a leader."""
 
-from __future__ import annotations
-
 from quorate.raft.configuration import NodeId
 from quorate.raft.leader.reads import ReadRounds
 from quorate.raft.records import LocalRead, RemoteRead

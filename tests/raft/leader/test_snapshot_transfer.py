@@ -1,7 +1,5 @@
 """A snapshot on its way to one follower: what is sent next, and which answers count."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """A leader transfers its leadership only to a server that can be reached and can lead."""
 
-from __future__ import annotations
-
 from tests.raft.cluster import RaftCluster
 
 from quorate.raft.configuration import NodeId

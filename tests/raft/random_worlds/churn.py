@@ -6,8 +6,6 @@ production, where connections are bound to data directories, a message to one li
 another. But messages from an earlier life may still arrive.
 """
 
-from __future__ import annotations
-
 import random
 
 import msgspec

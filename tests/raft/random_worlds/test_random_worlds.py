@@ -8,8 +8,6 @@ CI, and new seeds in `make soak`, whose replay also needs the printed `--soak-se
 `QUORATE_WORLDS=1000` tries that many.
 """
 
-from __future__ import annotations
-
 import os
 import random
 

@@ -4,8 +4,6 @@ A world is a cluster and a climate, which says how often each kind of event happ
 is drawn at random, and the invariants are checked after each step. In the end all faults stop.
 """
 
-from __future__ import annotations
-
 import hashlib
 
 import msgspec

@@ -62,7 +62,7 @@ def test_compressed_pipe_is_read_and_a_cut_is_noticed(kind):
 
 def test_missing_program_is_named(monkeypatch, tmp_path):
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(UnpackError, match="`zstd` is not"), unpacked(Pipe(b"\x28\xb5\x2f\xfd")):
+    with pytest.raises(UnpackError, match="`lz4` is not"), unpacked(Pipe(b"\x04\x22\x4d\x18")):
         pass
 
 

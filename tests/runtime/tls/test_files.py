@@ -114,7 +114,7 @@ def test_authority_in_a_chain_file_is_not_trusted(tmp_path):
 
 @pytest.mark.long
 def test_redis_py_checks_as_nodes_do(tmp_path):
-    """Its own default trusts no intermediate alone, or from Python 3.13 on is strict."""
+    """Its own default is strict."""
     if int(redis.__version__.partition(".")[0]) < 7:
         pytest.skip("redis-py has no options for these checks")
     files = save(tmp_path, ca=pem(ISSUING))

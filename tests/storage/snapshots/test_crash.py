@@ -50,7 +50,7 @@ class Log(NamedTuple):
         terms = {self.start[0]: self.start[1]} | {each.index: each.term for each in self.entries}
         return terms.get(index)
 
-    def begun_after(self, index: int, term: int) -> "Log":
+    def begun_after(self, index: int, term: int) -> Log:
         """Raft §7: "If existing log entry has same index and term as snapshot's last included
         entry, retain log entries following it and reply. Discard the entire log."
         """
@@ -58,7 +58,7 @@ class Log(NamedTuple):
         entries = tuple(each for each in self.entries if each.index > index) if stay else ()
         return self._replace(start=(index, term), entries=entries)
 
-    def written(self, write: LogWrite) -> "Log":
+    def written(self, write: LogWrite) -> Log:
         log = self
         if write.start is not None:
             log = log.begun_after(write.start.index, write.start.term)

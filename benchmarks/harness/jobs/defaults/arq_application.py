@@ -8,15 +8,13 @@ import asyncio
 import os
 import threading
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 import arq
 from arq.connections import RedisSettings
 from arq.constants import in_progress_key_prefix, result_key_prefix
 from benchmarks.harness.jobs.defaults import application
 from benchmarks.harness.jobs.defaults.application import RETRY_DELAY_S, URL, Job, PlannedError
-
-T = TypeVar("T")
 
 _SETTINGS = RedisSettings.from_dsn(URL)
 
@@ -59,7 +57,7 @@ def _main() -> None:
     loop = asyncio.new_event_loop()
     threading.Thread(target=loop.run_forever, daemon=True).start()
 
-    def wait(coroutine: Coroutine[Any, Any, T]) -> T:
+    def wait[T](coroutine: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(coroutine, loop).result()
 
     pool = wait(arq.create_pool(_SETTINGS))

@@ -87,7 +87,7 @@ class TypeCatalog:
             no annotation, because results and exception arguments may contain them.
     """
 
-    def __init__(self, declared: "TypeCatalog | None" = None) -> None:
+    def __init__(self, declared: TypeCatalog | None = None) -> None:
         self.kinds: dict[type, ValueKind] = dict(declared.kinds) if declared else {}
         """The kind of each type seen so far. Read-only."""
         self._bases: list[type] = list(declared._bases) if declared else []  # noqa: SLF001
@@ -248,7 +248,7 @@ class TypeCatalog:
             return self._read(hint.__bound__ or Any)
         if isinstance(hint, NewType):
             return self._read(hint.__supertype__)
-        if type(origin).__name__ == "TypeAliasType":  # the `type` statement of Python 3.12
+        if isinstance(origin, typing.TypeAliasType):
             return self._read_alias(origin, arguments)
         if origin in _WRAPPERS:
             return self._read(_unwrapped(hint))

@@ -78,7 +78,7 @@ class ValueCodec:
         """Yields pieces of bounded size and cost. The value must not change meanwhile."""
         return _PieceWriter(self._catalog, place, version).pieces(value)
 
-    def reader(self) -> "PieceReader":
+    def reader(self) -> PieceReader:
         """Returns a reader for the pieces of one value."""
         return PieceReader(self._catalog)
 
@@ -440,7 +440,7 @@ def _pack(tokens: Iterable[Any]) -> bytes:
     """Encodes a list or tuple of tokens as a piece."""
     try:
         return msgspec.msgpack.encode(tokens)
-    except (OverflowError, UnicodeEncodeError):
+    except OverflowError, UnicodeEncodeError:
         return msgspec.msgpack.encode(_extended(tokens))
 
 

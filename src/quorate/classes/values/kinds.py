@@ -123,7 +123,7 @@ class EnumKind(ValueKind):
     def _member(self, stored: int | str) -> object:
         try:
             return self.cls(stored) if isinstance(stored, int) else self.cls.__members__[stored]
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise IncompatibleClassError(f"{self.name} has no member {stored!r}") from None
 
 

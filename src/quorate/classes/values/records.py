@@ -98,7 +98,9 @@ class RecordKind(ValueKind):
             return True
         known = [*map(getattr, repeat(value), self.fields, repeat(UNSET)), self.cls]
         found = gc.get_referents(value)
-        if len(found) == len(known) and all(map(is_, found, known)):  # the usual order; faster
+        if len(found) == len(known) and all(
+            map(is_, found, known, strict=False)
+        ):  # the usual order; faster
             return True
         if sorted(map(id, found)) == sorted(map(id, known)):
             return True

@@ -15,7 +15,7 @@ import signal
 import struct
 from collections.abc import Callable, Collection
 from contextlib import closing
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import click
 
@@ -45,13 +45,12 @@ timeout_option = click.option(
     "this many seconds.",
 )
 
-ResultT = TypeVar("ResultT")
 
 _PLACE = struct.Struct("QQ")
 _NO_PLACE = Place(0, 0)
 
 
-def find_failures(
+def find_failures[ResultT](
     data: NodeData,
     point: PointInTime,
     describe: Callable[[Replay], ResultT],
@@ -91,7 +90,7 @@ class _FailedCommand(NamedTuple):
     cause: str
 
 
-def _try_replay(
+def _try_replay[ResultT](
     data: NodeData,
     point: PointInTime,
     skipped: Collection[Place],

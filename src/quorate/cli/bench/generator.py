@@ -50,7 +50,7 @@ class LoadRecorder(Protocol):
 class _LoadConnection:
     """A connection to one node. It keeps the time of each request until its reply arrives."""
 
-    def __init__(self, server: str, access: Access, load: "Load") -> None:
+    def __init__(self, server: str, access: Access, load: Load) -> None:
         self.server = server
         self.waiting: deque[int] = deque()
         """When each unanswered request was due, in microseconds of `monotonic_us`."""

@@ -86,7 +86,7 @@ class _Argument(msgspec.Struct):
     type: str
     token: str = ""
     flags: list[str] = []
-    arguments: list["_Argument"] = []
+    arguments: list[_Argument] = []
 
 
 class _Command(msgspec.Struct):

@@ -275,7 +275,7 @@ class _Shell:
                 keys = complete_key(connection, word)
             # An option may follow a list of keys.
             return keys or (known.complete(before, word) if word and before[1:] else [])
-        except (OSError, ProtocolError, NoServerError):
+        except OSError, ProtocolError, NoServerError:
             return []
 
     def _second_connection(self) -> ShellConnection:

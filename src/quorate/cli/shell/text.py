@@ -7,7 +7,7 @@ displayed string, such as `"a\x00b"`, is also valid input.
 import contextlib
 import re
 from collections.abc import Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from quorate.protocol.replies import OK, ErrorReply, SimpleString
 from quorate.wire.resp_client import ReplyParser, SetReply
@@ -17,7 +17,7 @@ _QUOTED = _ESCAPED | {'"': r"\"", "\\": r"\\"}
 _MEANINGS = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
 
 # As in Redis's `sdssplitargs`, a quote may open in the middle of a word, and the closing quote ends
-# the word. Possessive quantifiers are avoided because they are buggy before Python 3.11.5.
+# the word.
 _word = re.compile(
     rb"""
     (?P<plain>[^\s"']*)
@@ -31,9 +31,16 @@ _escape = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))", re.DOTALL)
 _QUEUED = SimpleString("QUEUED")
 _RANGES = {b"ZRANGE", b"ZRANGEBYSCORE", b"ZREVRANGE", b"ZREVRANGEBYSCORE", b"ZRANDMEMBER"}
 
-ShellReply: TypeAlias = (
-    "int | float | bytes | SimpleString | ErrorReply | list[ShellReply] "
-    "| dict[Any, ShellReply] | tuple[ShellReply, ShellReply] | None"
+type ShellReply = (
+    int
+    | float
+    | bytes
+    | SimpleString
+    | ErrorReply
+    | list[ShellReply]
+    | dict[Any, ShellReply]
+    | tuple[ShellReply, ShellReply]
+    | None
 )
 """A reply to display. Tuples come from `Shapes`, and pair a member with its score or value."""
 
@@ -195,7 +202,7 @@ class Shapes:
         elif name == b"MULTI" and reply == OK:
             self._queued = []
         elif name == b"EXEC" and isinstance(reply, list) and len(reply) == len(self._queued):
-            return list(map(_arrange, self._queued, reply))
+            return list(map(_arrange, self._queued, reply, strict=False))
         return _arrange(words, reply)
 
 

@@ -15,7 +15,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import NamedTuple, Self, TypeVar
+from typing import NamedTuple, Self
 
 import msgspec
 
@@ -38,8 +38,6 @@ from quorate.runtime.files.ownership import create_file, ensure_directory
 from quorate.runtime.files.system_errors import explained
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports, reserve
 from quorate.storage.identity import FILE_NAME as IDENTITY_NAME
-
-ResultT = TypeVar("ResultT")
 
 # -P: modules in the working directory are not imported.
 QUORATE = (sys.executable, "-P", "-m", "quorate.cli")
@@ -393,7 +391,7 @@ class LocalCluster:
         return f"no node of the cluster runs any more. {lines}"
 
 
-async def poll(ask: Callable[[], Awaitable[ResultT | None]], timeout_s: float) -> ResultT:
+async def poll[ResultT](ask: Callable[[], Awaitable[ResultT | None]], timeout_s: float) -> ResultT:
     """Calls `ask` until it returns a true value, and returns that. May raise `TimeoutError`."""
     async with asyncio.timeout(timeout_s):
         while not (result := await ask()):  # noqa: ASYNC110 - other processes send no events

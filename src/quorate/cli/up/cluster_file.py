@@ -153,7 +153,7 @@ class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         return cls(cluster_id=f"local-{secrets.token_hex(4)}", members=members)
 
     @staticmethod
-    def load(directory: Path) -> "ClusterFile | None":
+    def load(directory: Path) -> ClusterFile | None:
         """Reads the directory's cluster file, or returns None if there is none.
 
         Raises:

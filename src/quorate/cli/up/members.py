@@ -171,7 +171,7 @@ def _inspect(path: Path, deadline: float) -> _DataDir:
     identity_file = path / IDENTITY_NAME
     try:
         identity = decode_identity(identity_file.read_bytes(), str(identity_file))
-    except (OSError, StorageError):
+    except OSError, StorageError:
         return _DataDir(path, None, None, is_running=False)
     while True:
         try:

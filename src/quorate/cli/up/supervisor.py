@@ -307,7 +307,7 @@ def request_restart(directory: Path) -> RestartOutcome | None:
                 connection.connect(_SOCKET_NAME)
             with connection.makefile("rb") as stream:
                 answer = stream.read()
-        except (FileNotFoundError, ConnectionRefusedError):
+        except FileNotFoundError, ConnectionRefusedError:
             return None
         except OSError as error:
             raise LocalClusterError(

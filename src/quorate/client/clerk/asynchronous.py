@@ -7,7 +7,7 @@ import contextlib
 import random
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from quorate.client.clerk.base import BaseClerk, Builder
 from quorate.client.clerk.feeds.methods import AsyncFeedMethods
@@ -27,9 +27,6 @@ from quorate.client.core.engine.route import Route
 from quorate.client.drivers.asynchronous import AsyncDriver
 from quorate.client.drivers.dialer import Dialer
 from quorate.runtime.clock import monotonic_us
-
-Result = TypeVar("Result")
-OperationResult = TypeVar("OperationResult")
 
 
 class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
@@ -56,13 +53,15 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
 
     @staticmethod
     def _executing(build: Builder) -> Callable[..., Any]:
-        async def method(self: "AsyncClerk", *arguments: object, **options: object) -> object:
+        async def method(self: AsyncClerk, *arguments: object, **options: object) -> object:
             return await self._driver.execute(*build(self, *arguments, **options))
 
         return method
 
     def _mode(self, timeout: float | None) -> Async:
-        def execute(operation: Operation[OperationResult]) -> Awaitable[OperationResult]:
+        def execute[OperationResult](
+            operation: Operation[OperationResult],
+        ) -> Awaitable[OperationResult]:
             return (self._waiting if operation.waits else self._driver).execute(operation, timeout)
 
         return Async(execute)
@@ -81,7 +80,7 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
         commands = subscribe_commands(channels, patterns)
         return await self._waiting.subscribe(commands, timeout)
 
-    async def transaction(
+    async def transaction[Result](
         self,
         change: Callable[[AsyncTransaction], Awaitable[Result]],
         *,
@@ -102,7 +101,9 @@ class AsyncClerk(BaseClerk[Async], AsyncFeedMethods):
         """
         deadline = deadline_after(timeout, monotonic_us())
 
-        def execute(operation: Operation[OperationResult]) -> Awaitable[OperationResult]:
+        def execute[OperationResult](
+            operation: Operation[OperationResult],
+        ) -> Awaitable[OperationResult]:
             return self._driver.execute(operation, seconds_until(deadline, monotonic_us()))
 
         return await run_async_transaction(change, execute)

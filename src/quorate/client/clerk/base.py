@@ -13,15 +13,11 @@ from typing import (
     TYPE_CHECKING,
     Any,
     Concatenate,
-    Generic,
-    ParamSpec,
-    TypeAlias,
-    TypeVar,
     get_args,
     overload,
 )
 
-from quorate.client.clerk.handles.modes import Async, Blocking, Mode_co
+from quorate.client.clerk.handles.modes import Async, Blocking, Mode
 from quorate.client.clerk.handles.source import HandleSource
 from quorate.client.connection.access import Access, FilePath, access_to
 from quorate.client.connection.environment import default_access, default_urls
@@ -36,15 +32,12 @@ from quorate.client.core.urls import parse_urls
 from quorate.client.drivers.dialer import Dialer
 from quorate.client.drivers.notices import nearest_at, outages_at
 
-Arguments = ParamSpec("Arguments")
-Result = TypeVar("Result")
-
-Timed: TypeAlias = tuple[Operation[Result], float | None]
+type Timed[Result] = tuple[Operation[Result], float | None]
 """An operation and its timeout in seconds."""
-Builder: TypeAlias = Callable[..., Timed[Any]]
+type Builder = Callable[..., Timed[Any]]
 
 
-class ClerkMethod(Generic[Arguments, Result]):
+class ClerkMethod[**Arguments, Result]:
     """Marks a method that builds an operation, and gives type checkers its type in each Clerk."""
 
     def __init__(self, build: Callable[Concatenate[Any, Arguments], Timed[Result]]) -> None:
@@ -54,11 +47,11 @@ class ClerkMethod(Generic[Arguments, Result]):
 
         @overload
         def __get__(
-            self, clerk: "BaseClerk[Blocking]", owner: type
+            self, clerk: BaseClerk[Blocking], owner: type
         ) -> Callable[Arguments, Result]: ...
         @overload
         def __get__(
-            self, clerk: "BaseClerk[Async]", owner: type
+            self, clerk: BaseClerk[Async], owner: type
         ) -> Callable[Arguments, Coroutine[Any, Any, Result]]: ...
         @overload
         def __get__(self, clerk: None, owner: type) -> Callable[..., Any]: ...
@@ -89,7 +82,7 @@ def route_to(
     return route, Dialer(access.tls, settings.connect_timeout_us)
 
 
-class BaseClerk(HandleSource[Mode_co]):
+class BaseClerk[ModeT: Mode](HandleSource[ModeT]):
     """The base of both Clerks; `Clerk` describes the arguments."""
 
     def __init_subclass__(cls) -> None:
@@ -269,11 +262,11 @@ class BaseClerk(HandleSource[Mode_co]):
 
     @overload
     def scan(
-        self: "BaseClerk[Blocking]", prefix: bytes | str = b"", *, timeout: float | None = None
+        self: BaseClerk[Blocking], prefix: bytes | str = b"", *, timeout: float | None = None
     ) -> Iterator[bytes]: ...
     @overload
     def scan(
-        self: "BaseClerk[Async]", prefix: bytes | str = b"", *, timeout: float | None = None
+        self: BaseClerk[Async], prefix: bytes | str = b"", *, timeout: float | None = None
     ) -> AsyncIterator[bytes]: ...
     def scan(
         self, prefix: bytes | str = b"", *, timeout: float | None = None

@@ -3,7 +3,7 @@
 import random
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from quorate.client.clerk.base import BaseClerk, Builder
 from quorate.client.clerk.feeds.methods import FeedMethods
@@ -23,9 +23,6 @@ from quorate.client.core.engine.route import Route
 from quorate.client.drivers.blocking import BlockingDriver
 from quorate.client.drivers.dialer import Dialer
 from quorate.runtime.clock import monotonic_us
-
-Result = TypeVar("Result")
-OperationResult = TypeVar("OperationResult")
 
 
 class Clerk(BaseClerk[Blocking], FeedMethods):
@@ -78,13 +75,13 @@ class Clerk(BaseClerk[Blocking], FeedMethods):
 
     @staticmethod
     def _executing(build: Builder) -> Callable[..., Any]:
-        def method(self: "Clerk", *arguments: object, **options: object) -> object:
+        def method(self: Clerk, *arguments: object, **options: object) -> object:
             return self._driver.execute(*build(self, *arguments, **options))
 
         return method
 
     def _mode(self, timeout: float | None) -> Blocking:
-        def execute(operation: Operation[OperationResult]) -> OperationResult:
+        def execute[OperationResult](operation: Operation[OperationResult]) -> OperationResult:
             return (self._waiting if operation.waits else self._driver).execute(operation, timeout)
 
         return Blocking(execute)
@@ -103,7 +100,7 @@ class Clerk(BaseClerk[Blocking], FeedMethods):
         commands = subscribe_commands(channels, patterns)
         return self._waiting.subscribe(commands, timeout)
 
-    def transaction(
+    def transaction[Result](
         self, change: Callable[[Transaction], Result], *, timeout: float | None = None
     ) -> Result:
         """Runs `change(t)` as an atomic transaction, and returns its result.
@@ -120,7 +117,7 @@ class Clerk(BaseClerk[Blocking], FeedMethods):
         """
         deadline = deadline_after(timeout, monotonic_us())
 
-        def execute(operation: Operation[OperationResult]) -> OperationResult:
+        def execute[OperationResult](operation: Operation[OperationResult]) -> OperationResult:
             return self._driver.execute(operation, seconds_until(deadline, monotonic_us()))
 
         return run_transaction(change, execute)

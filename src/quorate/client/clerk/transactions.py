@@ -7,7 +7,7 @@ defines what a conflict is.
 
 import inspect
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -16,7 +16,7 @@ from quorate.client.clerk.handles.modes import (
     Execute,
     InAsyncTransaction,
     InTransaction,
-    Mode_co,
+    Mode,
 )
 from quorate.client.clerk.handles.source import HandleSource
 from quorate.client.clerk.locks.held import BaseHeldLock, requirement_of
@@ -26,10 +26,8 @@ from quorate.client.core.clerk.pending import Pending
 from quorate.client.core.clerk.transactions import TransactionRun, read, read_types
 from quorate.client.core.errors import ClerkError
 
-Result = TypeVar("Result")
 
-
-class _BaseTransaction(HandleSource[Mode_co]):
+class _BaseTransaction[ModeT: Mode](HandleSource[ModeT]):
     """The transaction methods that never wait, and so are the same for both Clerks."""
 
     def __init__(self, run: TransactionRun, execute: Callable[[Operation[Any]], Any]) -> None:
@@ -110,7 +108,9 @@ def _with_basis(execute: Callable[[Operation[Any]], Any]) -> Callable[[Operation
     return lambda operation: execute(msgspec.structs.replace(operation, basis=basis))
 
 
-def run_transaction(change: Callable[[Transaction], Result], execute_any: Execute) -> Result:
+def run_transaction[Result](
+    change: Callable[[Transaction], Result], execute_any: Execute
+) -> Result:
     """Runs `change` until a run has no conflict; returns its result or raises its exception."""
     if inspect.iscoroutinefunction(change):
         raise TypeError("change must be a plain function; `AsyncClerk` takes an async one")
@@ -135,13 +135,13 @@ def run_transaction(change: Callable[[Transaction], Result], execute_any: Execut
                 return result
 
 
-def _checked(changing: Awaitable[Result]) -> Awaitable[Result]:
+def _checked[Result](changing: Awaitable[Result]) -> Awaitable[Result]:
     if not inspect.isawaitable(changing):
         raise TypeError("change must be an async function; `Clerk` takes a plain one")
     return changing
 
 
-async def run_async_transaction(
+async def run_async_transaction[Result](
     change: Callable[[AsyncTransaction], Awaitable[Result]], execute_any: AsyncExecute
 ) -> Result:
     """Like `run_transaction`, for an async function."""

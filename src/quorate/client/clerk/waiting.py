@@ -12,16 +12,16 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Generic, TypeVar
 
 from quorate.client.clerk.subscriptions import AsyncSubscription, Subscription
 from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.waiting import FIND_CLUSTER, result_of
 from quorate.client.core.engine.deadlines import deadline_after
+from quorate.client.core.engine.interface import CoreDriver
 from quorate.client.core.engine.route import KnownCluster, Route
 from quorate.client.core.errors import NotExecutedError, TooManyCallsError, error_of
-from quorate.client.core.pipelines.caller import LinkDriver, RedisCaller, SharedLinks
+from quorate.client.core.pipelines.caller import RedisCaller, SharedLinks
 from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.replies import FastParser
@@ -34,8 +34,6 @@ from quorate.client.drivers.blocking import BlockingDriver
 from quorate.client.drivers.dialer import Dialer
 from quorate.client.drivers.subscribers import AsyncSubscriber, SubscriberThread
 from quorate.runtime.clock import monotonic_us
-
-Result = TypeVar("Result")
 
 MAX_IDLE_LINKS = 64
 """How many connections stay open for later waiting calls."""
@@ -71,7 +69,7 @@ class CancelScope:
                 self._interrupt = None
 
 
-class _WaitingCalls(Generic[LinkDriver]):
+class _WaitingCalls[LinkDriver: CoreDriver[CommandLink]]:
     """The I/O-free base of `BlockingWaits` and `AsyncWaits`.
 
     It needs no lock, because each change is a single container operation.
@@ -139,7 +137,7 @@ class BlockingWaits(_WaitingCalls[BlockingDriver[CommandLink]]):
         if self._route.pin.cluster is None:
             self._main.execute(FIND_CLUSTER, timeout)
 
-    def execute(
+    def execute[Result](
         self, operation: Operation[Result], timeout: float | None, scope: CancelScope | None = None
     ) -> Result:
         self._find_cluster(timeout)
@@ -189,7 +187,7 @@ class AsyncWaits(_WaitingCalls[AsyncDriver[CommandLink]]):
             await self._main.execute(FIND_CLUSTER, seconds)
         self._check_open()
 
-    async def execute(
+    async def execute[Result](
         self, operation: Operation[Result], seconds: float | None, scope: CancelScope | None = None
     ) -> Result:
         await self._find_cluster(seconds)
@@ -226,7 +224,7 @@ class AsyncWaits(_WaitingCalls[AsyncDriver[CommandLink]]):
             await subscriber.close()
 
 
-def _cancellable(
+def _cancellable[LinkDriver: CoreDriver[CommandLink]](
     scope: CancelScope | None, caller: RedisCaller[LinkDriver]
 ) -> contextlib.AbstractContextManager[None]:
     if scope is None:

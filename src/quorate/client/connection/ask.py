@@ -210,7 +210,7 @@ def parse_status(reply: bytes) -> NodeStatus | None:
     """Decodes an answer to `QUORATE.STATUS`; returns None if it is not a status."""
     try:
         return _decode_status(reply)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
 
 

@@ -8,28 +8,25 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from quorate.client.core.engine.deadlines import deadline_after
-from quorate.client.core.engine.interface import DriverCall
+from quorate.client.core.engine.interface import Core, DriverCall
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.pipelines.caller import RedisCaller
 from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.requests import CANCELLED_TIMEOUT_US, Words
 from quorate.client.drivers.event_loop import LoopDriver, resolve
-from quorate.client.drivers.sockets import CoreT
 from quorate.runtime.clock import monotonic_us
 
 if TYPE_CHECKING:
     from quorate.client.core.clerk.operations import Operation, Plan
 
-Result = TypeVar("Result")
 
-
-class AsyncDriver(LoopDriver[CoreT]):
+class AsyncDriver[CoreT: Core](LoopDriver[CoreT]):
     """A `LoopDriver` whose calls can be awaited."""
 
-    async def execute(self, operation: "Operation[Result]", seconds: float | None) -> Result:
+    async def execute[Result](self, operation: Operation[Result], seconds: float | None) -> Result:
         """Returns the result of a Clerk's operation, or raises its error."""
         deadline = None if seconds is None else deadline_after(seconds, monotonic_us())
         loop = self.running_loop()
@@ -109,8 +106,8 @@ async def run_call(caller: AsyncRedisCaller, commands: list[Words]) -> list[Any]
     return result
 
 
-async def await_plan(
-    plan: "Plan[Result]", execute: Callable[["Operation[Any]"], Awaitable[object]]
+async def await_plan[Result](
+    plan: Plan[Result], execute: Callable[[Operation[Any]], Awaitable[object]]
 ) -> Result:
     try:
         operation = next(plan)

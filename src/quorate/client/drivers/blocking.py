@@ -25,11 +25,11 @@ import threading
 import weakref
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from quorate.client.connection.blocking import BlockingConnection
 from quorate.client.core.engine.deadlines import NEVER, deadline_after
-from quorate.client.core.engine.interface import Connect, DriverCall
+from quorate.client.core.engine.interface import Connect, Core, DriverCall
 from quorate.client.core.errors import ClerkError
 from quorate.client.core.pipelines.caller import RedisCaller
 from quorate.client.core.pipelines.link import CommandLink
@@ -38,13 +38,12 @@ from quorate.client.drivers.dialer import Dialed
 from quorate.client.drivers.doorbell import Doorbell, SpareBells
 from quorate.client.drivers.notices import log_outages
 from quorate.client.drivers.own_delay import DialingThread
-from quorate.client.drivers.sockets import CoreT, SocketDriver
+from quorate.client.drivers.sockets import SocketDriver
 from quorate.runtime.clock import monotonic_us
 
 if TYPE_CHECKING:
     from quorate.client.core.clerk.operations import Operation, Plan
 
-Result = TypeVar("Result")
 
 MAX_SLEEP_US = 1_000_000
 """After this long, a waiting thread runs a turn itself, in case a signal handler has stalled the
@@ -75,7 +74,7 @@ class _SelectPoll(dict[int, int]):
         return [(each, self[each]) for each in {*readable, *writable} if each in self]
 
 
-class BlockingDriver(SocketDriver[CoreT]):
+class BlockingDriver[CoreT: Core](SocketDriver[CoreT]):
     """A thread-safe driver whose calls block until they have an outcome."""
 
     def _start(self) -> None:
@@ -95,7 +94,7 @@ class BlockingDriver(SocketDriver[CoreT]):
         self._discarded: list[BlockingConnection] = []  # closed once no thread polls them
         self._has_background_thread = False
 
-    def execute(self, operation: "Operation[Result]", timeout: float | None) -> Result:
+    def execute[Result](self, operation: Operation[Result], timeout: float | None) -> Result:
         """Returns the result of a Clerk's operation, or raises its error."""
         deadline = None if timeout is None else deadline_after(timeout, monotonic_us())
         call = DriverCall(operation, deadline)
@@ -221,7 +220,7 @@ class BlockingDriver(SocketDriver[CoreT]):
         """
         return type(self._poll).__module__ != "select" or bool(self._poll.poll(0))
 
-    def _new_gate(self, me: int, goal: DriverCall | Callable[[], object]) -> "threading.Lock":
+    def _new_gate(self, me: int, goal: DriverCall | Callable[[], object]) -> threading.Lock:
         """Returns a lock that is released when the goal is reached, or a reader is needed."""
         gate = threading.Lock()
         gate.acquire()
@@ -416,7 +415,7 @@ def leave_call(caller: BlockingCaller) -> None:
         link.wait_until_put_back(deadline)
 
 
-def run_plan(plan: "Plan[Result]", execute: "Callable[[Operation[Any]], object]") -> Result:
+def run_plan[Result](plan: Plan[Result], execute: Callable[[Operation[Any]], object]) -> Result:
     try:
         operation = next(plan)
         while True:

@@ -19,19 +19,19 @@ from typing import Any
 from mypy_extensions import mypyc_attr
 
 from quorate.client.connection.blocking import BlockingConnection
-from quorate.client.core.engine.interface import Connect, DriverCall
+from quorate.client.core.engine.interface import Connect, Core, DriverCall
 from quorate.client.drivers.blocking import BlockingDriver
 from quorate.client.drivers.dialer import Dialed
 from quorate.client.drivers.loop_watch import LoopWatch
 from quorate.client.drivers.notices import log_outages
-from quorate.client.drivers.sockets import CoreT, SocketDriver
+from quorate.client.drivers.sockets import SocketDriver
 from quorate.runtime.clock import monotonic_us
 
 _MIN_DELAY_S = 0.001  # uvloop would fire a shorter timer immediately, causing a busy loop
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class LoopDriver(SocketDriver[CoreT]):
+class LoopDriver[CoreT: Core](SocketDriver[CoreT]):
     """Runs a core in one event loop at a time. Only `post` may be called from outside the loop."""
 
     def _start(self) -> None:
@@ -205,7 +205,7 @@ class LoopDriver(SocketDriver[CoreT]):
         connection.abort()
 
 
-class FixedLoopDriver(LoopDriver[CoreT]):
+class FixedLoopDriver[CoreT: Core](LoopDriver[CoreT]):
     """A driver for a process that has one event loop and never forks.
 
     It omits the checks for another loop or process, which cost two system calls for each request.

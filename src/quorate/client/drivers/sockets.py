@@ -21,7 +21,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from mypy_extensions import mypyc_attr
 
@@ -43,8 +43,6 @@ from quorate.client.drivers.own_delay import OwnDelay
 from quorate.runtime.clock import monotonic_us
 from quorate.wire.errors import ProtocolError
 
-CoreT = TypeVar("CoreT", bound=Core)
-
 _NOWHERE: Final = 0
 _IN_IO: Final = 1
 _IN_CORE: Final = 2
@@ -57,7 +55,7 @@ class _Lifetime:
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class SocketDriver(ABC, Generic[CoreT]):
+class SocketDriver[CoreT: Core](ABC):
     """A `CoreDriver` with real sockets. It creates its core on first use in each process."""
 
     def __init__(

@@ -132,12 +132,12 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
         if self._bell is not None:
             self._bell.ring()
 
-    def _present_subscriber(self) -> "SubscriberThread":
+    def _present_subscriber(self) -> SubscriberThread:
         if self._subscriber is None or self._subscriber.is_closed:
             self._subscriber = self.new_subscriber(bell=self._doorbell())
         return self._subscriber
 
-    def new_subscriber(self, **options: Any) -> "SubscriberThread":
+    def new_subscriber(self, **options: Any) -> SubscriberThread:
         """Starts a subscriber with this connection's nodes and login. The caller must close it."""
         from quorate.client.drivers import subscribers  # noqa: PLC0415 - most programs need none
 
@@ -224,11 +224,11 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
         handler = options.get("push_request") and isinstance(reply, list) and self._push_handler()
         return handler(reply) if handler else reply
 
-    def _has_ended_by_itself(self, subscriber: "SubscriberThread") -> bool:
+    def _has_ended_by_itself(self, subscriber: SubscriberThread) -> bool:
         """Whether the subscriber's thread is gone because of an unexpected exception or a fork."""
         return subscriber.is_closed and subscriber is self._subscriber
 
-    def _set_bell(self, bell: Doorbell, subscriber: "SubscriberThread | None") -> None:
+    def _set_bell(self, bell: Doorbell, subscriber: SubscriberThread | None) -> None:
         """Keeps `_sock` readable only if more data follows the reply that is being read."""
         bell.clear()  # first, so that no ring from the subscriber's thread is lost
         if len(self._replies) > 1 or (subscriber is not None and subscriber.wait(0)):

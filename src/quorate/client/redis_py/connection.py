@@ -9,15 +9,16 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Any, Generic
+from typing import TYPE_CHECKING, Any
 
 import redis
 from redis._parsers.encoders import Encoder
 
 from quorate.client.core.engine.cluster_pin import ClusterPin
+from quorate.client.core.engine.interface import CoreDriver
 from quorate.client.core.engine.route import KnownCluster, Profile, Route
 from quorate.client.core.errors import ClerkError, NotExecutedError, TlsError
-from quorate.client.core.pipelines.caller import LinkDriver, RedisCaller, SharedLinks
+from quorate.client.core.pipelines.caller import RedisCaller, SharedLinks
 from quorate.client.core.pipelines.client_state import ClientState
 from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.requests import Words
@@ -61,10 +62,12 @@ class _NoRetry:
 
 
 _NO_RETRY = _NoRetry()
-_DriverClass = Callable[[Callable[[], CommandLink], Dialer, KnownCluster], LinkDriver]
+type _DriverClass[LinkDriver: CoreDriver[CommandLink]] = Callable[
+    [Callable[[], CommandLink], Dialer, KnownCluster], LinkDriver
+]
 
 
-class OnceConnection(Generic[LinkDriver]):
+class OnceConnection[LinkDriver: CoreDriver[CommandLink]]:
     """A connection with the interface that redis-py's pools and clients expect.
 
     Attributes that this class does not define, such as `db` and `encoder`, differ between redis-py
@@ -294,7 +297,7 @@ def _profile_of(plain: Any) -> Profile:
     )
 
 
-def _new_link(
+def _new_link[LinkDriver: CoreDriver[CommandLink]](
     driver_class: _DriverClass[LinkDriver], route: Route, dialer: Dialer, profile: Profile
 ) -> LinkDriver:
     new_core = partial(CommandLink, route._replace(profile=profile), random.SystemRandom())

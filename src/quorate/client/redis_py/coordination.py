@@ -11,7 +11,7 @@ import functools
 import inspect
 from collections.abc import Callable
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Concatenate, cast
 
 from quorate.client.redis_py.pools import CLERK_ATTRIBUTE
 from quorate.wire.resp_client import ReplyParser
@@ -26,9 +26,6 @@ else:
             return name
 
     Clerk = AsyncClerk = _MethodNames()
-
-Arguments = ParamSpec("Arguments")
-Result = TypeVar("Result")
 
 
 def _clerk_of(client: Any, kind: type[Any], *, uses_keys: bool) -> Any:
@@ -72,7 +69,7 @@ class _Offered:
         return offered.__get__(client, client_class)
 
 
-def _offer(
+def _offer[**Arguments, Result](
     method: Callable[Concatenate[Any, Arguments], Result], *, uses_keys: bool = True
 ) -> Callable[Concatenate[Any, Arguments], Result]:
     """Gives type checkers the method's signature. At run time, `method` is only its name."""

@@ -41,7 +41,9 @@ class RedisPyDialer(Dialer):
         """
         self._link_class = link_class
         timeouts = dict.fromkeys(("socket_timeout", "socket_connect_timeout"), self._timeout_s)
-        self._options = options | timeouts | {"retry": None, "health_check_interval": 0}
+        self._options: dict[str, Any] = (
+            options | timeouts | {"retry": None, "health_check_interval": 0}
+        )
 
     def dial_blocking(self, server: str) -> Dialed:
         plain = self._plain_connection(server)

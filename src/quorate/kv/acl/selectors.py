@@ -170,7 +170,7 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
 
     # ------------------------------------------------------------------ rules
 
-    def with_rule(self, rule: bytes, check_name: CheckName | None) -> "Selector":
+    def with_rule(self, rule: bytes, check_name: CheckName | None) -> Selector:
         """Returns a selector that has one more rule, or raises `RuleError`."""
         match rule.lower():
             case b"allkeys" | b"~*":
@@ -194,7 +194,7 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
             case _:
                 raise RuleError(_SYNTAX)
 
-    def _with_keys(self, rule: bytes) -> "Selector":
+    def _with_keys(self, rule: bytes) -> Selector:
         if self.keys is None:
             raise RuleError(_AFTER_ALL.format("keys", "patterns"))
         found = _key_rule(rule)
@@ -204,14 +204,14 @@ class Selector(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
         keys[pattern] = keys.get(pattern, 0) | READ * (b"r" in letters) | WRITE * (b"w" in letters)
         return replace(self, keys=tuple(keys.items()))
 
-    def _with_channels(self, rule: bytes) -> "Selector":
+    def _with_channels(self, rule: bytes) -> Selector:
         if self.channels is None:
             raise RuleError(_AFTER_ALL.format("channels", "channels"))
         if not _channel_rule(rule):
             raise RuleError(_SYNTAX)
         return replace(self, channels=tuple(dict.fromkeys((*self.channels, rule[1:]))))
 
-    def _with_commands(self, rule: bytes, check_name: CheckName | None) -> "Selector":
+    def _with_commands(self, rule: bytes, check_name: CheckName | None) -> Selector:
         if not _command_rule(rule):
             raise RuleError(UNKNOWN_NAME)
         text = rule.decode().lower()

@@ -9,7 +9,7 @@ from typing import Final
 
 from quorate.kv.data.hashed_dict import BUCKET_KEYS
 from quorate.kv.data.types.collection import total_length
-from quorate.kv.data.types.keyed import Keyed, ValueT
+from quorate.kv.data.types.keyed import Keyed
 from quorate.kv.definitions.context import Context
 from quorate.kv.definitions.parsing import parse_signed_count, syntax_error
 from quorate.kv.errors import RefusedError
@@ -36,7 +36,7 @@ _REPEATED_BYTES: Final = 16
 """The memory per reply item. If members may repeat, a reply can outgrow its collection."""
 
 
-def order_steps(value: Keyed[ValueT]) -> int:
+def order_steps[ValueT](value: Keyed[ValueT]) -> int:
     """Returns the cost of putting all members in order."""
     return _ORDER_STEPS * len(value) + value.name_bytes // HASHED_PER_STEP
 
@@ -54,7 +54,9 @@ def checked_length(context: Context, strings: Sequence[bytes]) -> int:
     return length
 
 
-def pay_for_changes(context: Context, value: Keyed[ValueT], count: int, length: int) -> None:
+def pay_for_changes[ValueT](
+    context: Context, value: Keyed[ValueT], count: int, length: int
+) -> None:
     """Charges for the bytes of members that are added or removed.
 
     Neighbouring members count too, because they are rehashed when their bucket is split.
@@ -64,7 +66,7 @@ def pay_for_changes(context: Context, value: Keyed[ValueT], count: int, length: 
     context.spend(length // _CHANGED_PER_STEP)
 
 
-def check_additions(
+def check_additions[ValueT](
     context: Context, value: Keyed[ValueT], members: Sequence[bytes], length: int
 ) -> None:
     """Rejects members totalling `length` bytes if those that are new would not fit in memory."""
@@ -83,7 +85,7 @@ def check_replacement(context: Context, key: bytes, size: int) -> None:
     context.check_growth(size)
 
 
-def has_any(value: Keyed[ValueT], members: Sequence[bytes]) -> bool:
+def has_any[ValueT](value: Keyed[ValueT], members: Sequence[bytes]) -> bool:
     """Whether one of these members exists."""
     for part in string_parts(members):
         for member in part:
@@ -92,7 +94,7 @@ def has_any(value: Keyed[ValueT], members: Sequence[bytes]) -> bool:
     return False
 
 
-def all_members(context: Context, value: Keyed[ValueT]) -> list[bytes]:
+def all_members[ValueT](context: Context, value: Keyed[ValueT]) -> list[bytes]:
     """Returns the members in order."""
     now_ms = context.keyspace.clock.now_ms
     context.spend_always(order_steps(value) + REPLY_STEPS * len(value))
@@ -125,13 +127,13 @@ def parse_random_count(arguments: tuple[bytes, ...], option: bytes) -> tuple[int
     return count, True
 
 
-def random_member(context: Context, value: Keyed[ValueT]) -> bytes | None:
+def random_member[ValueT](context: Context, value: Keyed[ValueT]) -> bytes | None:
     """Returns a random member, after checking the reply size; None if there are no members."""
     members = random_members(context, value, -1)
     return checked(context, members)[0] if members else None
 
 
-def random_members(context: Context, value: Keyed[ValueT], count: int) -> list[bytes]:
+def random_members[ValueT](context: Context, value: Keyed[ValueT], count: int) -> list[bytes]:
     """Returns up to `count` distinct members, or exactly `-count` members that may repeat.
 
     Every choice has the same probability.
@@ -174,7 +176,7 @@ def _drawn_from(
     return chosen
 
 
-def _drawn_by_rank(
+def _drawn_by_rank[ValueT](
     context: Context, value: Keyed[ValueT], count: int, *, are_distinct: bool
 ) -> list[bytes]:
     """Like `_drawn_from`, without listing all members. `moved` records the shuffle's swaps."""

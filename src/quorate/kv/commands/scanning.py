@@ -12,7 +12,7 @@ from quorate.kv.commands.name_filter import NameFilter
 from quorate.kv.data.database import MAX_SCANNED_BYTES
 from quorate.kv.data.hashed_dict import BUCKET_KEYS, END, HashedDict
 from quorate.kv.data.types.hash_value import Hash
-from quorate.kv.data.types.keyed import MAX_LISTED, Keyed, ValueT
+from quorate.kv.data.types.keyed import MAX_LISTED, Keyed
 from quorate.kv.data.types.packed import names_between
 from quorate.kv.definitions.context import Context
 from quorate.kv.definitions.parsing import syntax_error
@@ -82,7 +82,7 @@ def matching(context: Context, pattern: bytes, names: list[bytes]) -> list[bytes
     return [name for group in groups for name in group]
 
 
-def scan_members(
+def scan_members[ValueT](
     context: Context,
     key: bytes,
     kind: type[Keyed[ValueT]],
@@ -145,7 +145,7 @@ def _parse_options(arguments: tuple[bytes, ...], *, is_hash: bool) -> tuple[int,
     return count, pattern, has_values
 
 
-def next_page(
+def next_page[ValueT](
     context: Context, collection: Keyed[ValueT], cursor: int, count: int, weight: int = 1
 ) -> tuple[int, list[bytes]]:
     """Returns the next cursor and about `count` members.

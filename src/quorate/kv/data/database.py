@@ -396,7 +396,7 @@ class Database:
         value, deadline_ms, is_original = self._take_out(key)
         self._put_in(new, value, deadline_ms, is_original=is_original)
 
-    def move(self, key: bytes, to: "Database") -> None:
+    def move(self, key: bytes, to: Database) -> None:
         """Moves an existing key to another database, where the key must not exist."""
         value, deadline_ms, is_original = self._take_out(key)
         # Whether the string is copied differs between nodes, so always count it.
@@ -405,8 +405,8 @@ class Database:
             is_original = False
         if isinstance(value, Growing):  # each database counts its own walks
             value = copy_string(value)
-        to._exclude_from_walk(value)  # noqa: SLF001 - of this class
-        to._put_in(key, value, deadline_ms, is_original=is_original)  # noqa: SLF001
+        to._exclude_from_walk(value)
+        to._put_in(key, value, deadline_ms, is_original=is_original)
 
     def _take_out(self, key: bytes) -> tuple[Value, int | None, bool]:
         """Removes an existing key. Returns value, deadline, and whether it is an original."""

@@ -239,7 +239,7 @@ class Deadlines(Chunks):
         self._last_keys[first:stop] = [keys[-1] if keys else b"" for keys in new]
 
 
-def _place(times: "array[int]", keys: list[bytes], deadline_ms: int, key: bytes) -> int:
+def _place(times: array[int], keys: list[bytes], deadline_ms: int, key: bytes) -> int:
     """Returns how many of the sorted deadlines and keys are less than this pair."""
     low: i64 = 0
     high: i64 = len(keys)

@@ -20,7 +20,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterator
 from itertools import islice
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self
 from weakref import ReferenceType, ref
 from zlib import crc32
 
@@ -51,10 +51,8 @@ _REMEMBERED_KEY_BYTES: Final = 256
 """Longer keys are not cached as the last lookup, because that could keep their memory in use."""
 _crc32: Final = crc32  # compiled code looks other globals up by name
 
-ValueT = TypeVar("ValueT")
 
-
-class HashedDict(Generic[ValueT]):
+class HashedDict[ValueT]:
     """Maps keys to values. Values must not be None.
 
     Args:
@@ -402,7 +400,7 @@ class HashedDict(Generic[ValueT]):
 
     # ------------------------------------------------------------------ snapshots
 
-    def walk(self) -> "Walk[ValueT]":
+    def walk(self) -> Walk[ValueT]:
         """Returns an ordered iterator over the current content, one dict for each bucket.
 
         Later changes do not affect the walk. Only the newest walk stays valid. A walk ends when the
@@ -412,7 +410,7 @@ class HashedDict(Generic[ValueT]):
         self._walk = ref(walk)
         return walk
 
-    def _running_walk(self) -> "Walk[ValueT] | None":
+    def _running_walk(self) -> Walk[ValueT] | None:
         walk = None if self._walk is None else self._walk()
         if walk is None:
             self._walk = None
@@ -433,7 +431,7 @@ class HashedDict(Generic[ValueT]):
 
 
 @mypyc_attr(native_class=False)  # for weak references
-class Walk(Generic[ValueT]):
+class Walk[ValueT]:
     """A walk over a `HashedDict` as it was when the walk began; an iterator over dicts."""
 
     def __init__(self, of: HashedDict[ValueT]) -> None:
@@ -599,7 +597,7 @@ def _hashes_and_keys(
     return hashes, [*map(by_hash.__getitem__, hashes)]
 
 
-def _position(hashes: "array[int]", keys: list[bytes], key_hash: int, key: bytes) -> int:
+def _position(hashes: array[int], keys: list[bytes], key_hash: int, key: bytes) -> int:
     return bisect_left(keys, key, bisect_left(hashes, key_hash), bisect_right(hashes, key_hash))
 
 
@@ -608,7 +606,7 @@ def _hash_after_pause(key: bytes) -> int:
     return _crc32(key)
 
 
-def moved_dict(
+def moved_dict[ValueT](
     old: dict[bytes, ValueT], mover: Mover, moved: Callable[[ValueT], ValueT]
 ) -> dict[bytes, ValueT]:
     """Returns a dict with copies of keys and values in the same order; see `HashedDict.move`."""

@@ -6,7 +6,7 @@ the formulas. `python -m benchmarks.sizes.collection_memory` compares them with 
 """
 
 from collections import deque
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 import msgspec
 from mypy_extensions import mypyc_attr
@@ -54,7 +54,7 @@ class Encoded:
 class Expiring:
     """An immutable value-deadline pair. It expires in the first entry at or after the deadline."""
 
-    def __init__(self, value: "Kept", deadline_ms: int) -> None:
+    def __init__(self, value: Kept, deadline_ms: int) -> None:
         self.value = value
         self.deadline_ms = deadline_ms
 
@@ -62,8 +62,8 @@ class Expiring:
 globals()["Encoded"] = untracked_class(Encoded(Collection, b"", 0))
 globals()["Expiring"] = untracked_class(Expiring(b"", 0))
 
-Kept: TypeAlias = Value | Packed | Encoded
-Stored: TypeAlias = Kept | Expiring
+type Kept = Value | Packed | Encoded
+type Stored = Kept | Expiring
 
 
 def with_deadline(stored: Stored) -> tuple[Kept, int]:

@@ -6,7 +6,7 @@ a long command can pause so that the node stays responsive.
 
 from collections.abc import Iterable, Sized
 from io import BytesIO
-from typing import Final, TypeAlias, final
+from typing import Final, final
 
 import msgspec
 
@@ -40,7 +40,7 @@ class Growing(bytearray):
         """The database's snapshot count at creation. A later snapshot may be using the string."""
 
     @classmethod
-    def copy_of(cls, content: bytes | bytearray | memoryview, walks: int) -> "Growing":
+    def copy_of(cls, content: bytes | bytearray | memoryview, walks: int) -> Growing:
         """Copies a string. It has its own pause points, because this work is not counted."""
         copy = cls(walks)
         if len(content) <= _UNNOTICED_BYTES:
@@ -93,8 +93,8 @@ class WalkRemains(list[Sized]):
         return bool(self)
 
 
-String: TypeAlias = bytes | Growing
-Value: TypeAlias = String | Collection
+String = bytes | Growing
+type Value = String | Collection
 
 
 def type_of(value: Value) -> str:
@@ -160,5 +160,5 @@ class LastChanges(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     key's last change.
     """
 
-    def copy(self) -> "LastChanges":
+    def copy(self) -> LastChanges:
         return LastChanges(self.of_all, self.of_some.copy())

@@ -29,7 +29,7 @@ class Argument(msgspec.Struct, frozen=True, kw_only=True):
     """Whether it may be repeated."""
     is_choice: bool = False
     """Whether only one of `parts` may be given."""
-    parts: tuple["Argument", ...] = ()
+    parts: tuple[Argument, ...] = ()
 
     @property
     def type(self) -> str:

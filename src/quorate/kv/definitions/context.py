@@ -4,7 +4,7 @@ Commands also use it to count their work, check memory and reply sizes, and emit
 """
 
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from mypy_extensions import i64
 
@@ -24,7 +24,6 @@ from quorate.slices import pause_point
 
 STEPS_PER_PAUSE: Final = 5_000
 _EVENT_STEPS: Final = 10
-CollectionT = TypeVar("CollectionT", bound=Collection)
 _MASK = 2**64 - 1
 NO_OPTIONS: Final[Options] = {}
 
@@ -72,7 +71,9 @@ class Context:
         self.check_permission: Callable[[Any, list[bytes], Any, int], None] | None = None
         """Checks another call by this user, like `Permissions.check`; None if unrestricted."""
 
-    def collection(self, key: bytes, kind: type[CollectionT]) -> CollectionT:
+    def collection[CollectionT: Collection](
+        self, key: bytes, kind: type[CollectionT]
+    ) -> CollectionT:
         """Returns the collection stored at a key, or a new empty one if the key does not exist.
 
         Modify it only between `Database.prepare_change` and `Database.update`. Two calls for the

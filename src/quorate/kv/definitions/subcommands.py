@@ -13,14 +13,12 @@ The parent command's function does any work common to all subcommands, and then 
 import re
 from collections.abc import Callable, Sequence
 from enum import Enum
-from typing import Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from quorate.kv.definitions.access import categories_of
 from quorate.kv.errors import RefusedError, printable
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply, SimpleString
-
-ResultT = TypeVar("ResultT")
 
 UNKNOWN: Final = "unknown subcommand '{given}'. Try {command} HELP."
 WRONG_NUMBER: Final = "wrong number of arguments for '{name}' command"
@@ -67,7 +65,7 @@ class Subcommand(NamedTuple):
         return length > self.least_length and "[" in self.syntax
 
 
-class Subcommands(Generic[ResultT]):
+class Subcommands[ResultT]:
     """The subcommands of one command.
 
     Args:

@@ -64,7 +64,7 @@ class Prototype:
     registers: int
     code: list[int]
     constants: list[bytes]
-    children: list["Prototype"]
+    children: list[Prototype]
     lines: list[int]
     variables: list[tuple[bytes, int, int]]
     upvalue_names: list[bytes]

@@ -44,7 +44,7 @@ _PLAIN: Final = frozenset(
 
 
 def instrument(
-    function: Prototype, work: CompileWork, rules: Rules, rewriter: type["Rewriter"]
+    function: Prototype, work: CompileWork, rules: Rules, rewriter: type[Rewriter]
 ) -> int:
     """Rewrites a function and its nested functions. Returns the longest one's code length."""
     work.spend(_INSTRUCTION_STEPS * len(function.code))

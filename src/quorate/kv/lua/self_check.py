@@ -18,7 +18,7 @@ from quorate.kv.lua.native.loading import HAS_NATIVE
 from quorate.kv.lua.sandbox import Sandbox
 from quorate.protocol.replies import Reply
 
-TESTED_LUPA = "2.8"
+TESTED_LUPA = "2.9"
 
 _RULES = (LEVEL_6, LEVEL_7, LEVEL_8)
 _MAX_BYTES = 1024 * 1024

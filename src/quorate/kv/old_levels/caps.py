@@ -2,15 +2,13 @@
 
 from collections.abc import Iterator
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 from quorate.kv.data.keyspace import LARGEST_VALUE_BYTES
 from quorate.kv.definitions.context import Context
 from quorate.kv.definitions.definition import Command
 from quorate.kv.errors import RefusedError
 from quorate.protocol.levels import Since
-
-ItemT = TypeVar("ItemT")
 
 MAX_REPLY_BYTES: Final = 32 * 1024 * 1024
 """The maximum reply size for a write on strings or keys, and for a whole transaction."""
@@ -68,7 +66,7 @@ def check_bits(context: Context, size: int) -> None:
         raise RefusedError(f"this looks at {size} bytes, and at most {MAX_BIT_BYTES} are allowed")
 
 
-def bitfield_operations(context: Context, operations: Iterator[ItemT]) -> list[ItemT]:
+def bitfield_operations[ItemT](context: Context, operations: Iterator[ItemT]) -> list[ItemT]:
     """Collects the operations. Rejects the call as soon as there are too many."""
     if context.level >= Since.WORK_CEILING:
         return [*operations]

@@ -175,7 +175,7 @@ class ScriptHost(Host):
 
     def run(
         self,
-        script: Callable[["ScriptHost"], Reply],
+        script: Callable[[ScriptHost], Reply],
         cost_key: int,
         name: bytes,
         source: bytes,

@@ -71,7 +71,7 @@ class LabServer:
 class ClientEnd:
     """A client's connection to one server."""
 
-    def __init__(self, network: "LabNetwork") -> None:
+    def __init__(self, network: LabNetwork) -> None:
         self.is_enabled = False
         self.server_name: object = None
         self._network = network
@@ -174,7 +174,7 @@ class LabNetwork:
         """Whether the end is disabled, or its server name no longer refers to `server`."""
         return not end.is_enabled or self._servers.get(end.server_name) is not server
 
-    def watch(self, call: "_RemoteCall") -> None:
+    def watch(self, call: _RemoteCall) -> None:
         """Checks a call every 100 ms until its handler has returned."""
         self._pending.append((self.scheduler.now + CHECK_US, call))
         self._set_check()

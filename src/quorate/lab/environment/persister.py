@@ -72,7 +72,7 @@ class Persister:
     def snapshot_size(self) -> int:
         return len(self.read_snapshot())
 
-    def copy(self) -> "Persister":
+    def copy(self) -> Persister:
         """Returns an independent persister with equal content."""
         twin = Persister()
         twin._files = {name: bytearray(data) for name, data in self._files.items()}
@@ -86,13 +86,13 @@ class Persister:
     def names(self) -> list[str]:
         return sorted(self._files)
 
-    def create(self, name: str) -> "PersisterFile":
+    def create(self, name: str) -> PersisterFile:
         if name in self._files:
             raise DiskFailedError(name, "create", "the file exists")
         data = self._files[name] = bytearray()
         return PersisterFile(data)
 
-    def open(self, name: str) -> "PersisterFile":
+    def open(self, name: str) -> PersisterFile:
         return PersisterFile(self._existing(name, "open"))
 
     def rename(self, old: str, new: str) -> None:

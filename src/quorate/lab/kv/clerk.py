@@ -13,7 +13,7 @@ import random
 from collections import deque
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -49,8 +49,6 @@ _ONLY_CLUSTER: Future[bytes | None] = Future()
 _ONLY_CLUSTER.set(
     encode_reply(identity_reply("lab", Origin(identity="lab"), level=1, has_leader=False), 2)
 )
-
-Result = TypeVar("Result")
 
 
 class _Connection:
@@ -103,7 +101,7 @@ class LabClerk:
     async def append(self, key: str, value: str) -> None:
         await self._call(append(key, value))
 
-    async def _call(self, operation: Operation[Result]) -> Result:
+    async def _call[Result](self, operation: Operation[Result]) -> Result:
         ticket = self._core.call(operation, self._tasks.now)
         result: Future[Result | ClerkError] = Future()
         self._waiting[ticket] = result

@@ -67,7 +67,7 @@ class _CallSocket:
         idle: the pool of idle sockets. This socket returns to the pool after each reply.
     """
 
-    def __init__(self, driver: MemoryDriver, idle: list["_CallSocket"]) -> None:
+    def __init__(self, driver: MemoryDriver, idle: list[_CallSocket]) -> None:
         self._driver = driver
         self._idle = idle
         self._reply: Future[bytes] | None = None

@@ -78,7 +78,11 @@ class KeyReader:
             commands = [[b"TYPE", name] for name in names]
             commands += [_usage(name, _FIRST_SAMPLES) for name in names]
             replies = self._source.read(self.database, commands)
-            keys = list(filter(None, map(self._scanned, names, replies, replies[len(names) :])))
+            keys = list(
+                filter(
+                    None, map(self._scanned, names, replies, replies[len(names) :], strict=False)
+                )
+            )
             yield self._with_field_expiry(keys) if keys and self._uses_field_expiry else keys
 
     def _with_field_expiry(self, keys: list[ScannedKey]) -> list[ScannedKey]:

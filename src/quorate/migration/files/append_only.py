@@ -154,7 +154,7 @@ class _AofPass:
                 self._show_progress(part)
             try:
                 self._execute(database, arguments)
-            except (ValueError, IndexError):
+            except ValueError, IndexError:
                 raise SourceError(
                     f"the command {quoted(arguments[0])} at byte {reader.offset} has arguments "
                     "that Quorate does not know: let Redis rewrite the files with BGREWRITEAOF"

@@ -150,7 +150,7 @@ def open_parts(located: Path, stack: contextlib.ExitStack) -> list[Part]:
             sizes = [os.fstat(file.fileno()).st_size for file in files]
             if _paths_of(located) == paths:
                 stack.enter_context(opened.pop_all())
-                return list(map(Part, paths, files, sizes))
+                return list(map(Part, paths, files, sizes, strict=False))
     raise SourceError("its manifest changes all the time: stop Redis, or import from the server")
 
 
@@ -162,7 +162,7 @@ def has_changed(located: Path, parts: list[Part]) -> bool:
             or not os.path.samestat(now, os.fstat(part.file.fileno()))
             for part in parts
         )
-    except (OSError, SourceError):
+    except OSError, SourceError:
         return True
 
 
@@ -221,7 +221,7 @@ def _files_near(directory: Path) -> list[Path]:
 def _lists(manifest: Path, path: Path) -> bool:
     try:
         return path in _paths_of(manifest)
-    except (OSError, SourceError):
+    except OSError, SourceError:
         return manifest.stem == path.name
 
 
@@ -255,7 +255,7 @@ def reject_outdated_dump(dump: Path) -> None:
     """Raises `SourceError` if an append-only file beside an RDB file was written after it."""
     try:
         begun_s = _begun_s(dump)  # copying does not change this time
-    except (OSError, SourceError, UnpackError):
+    except OSError, SourceError, UnpackError:
         return  # the import reports that
     if begun_s is None:
         return

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 from quorate.kv.data.keyspace import databases_at
 from quorate.kv.definitions.settings import (
@@ -39,7 +38,6 @@ from quorate.protocol.status import Statistics
 SETTINGS = NodeFamily("server")
 _CONFIG = Subcommands[Barrier]("CONFIG", "admin")
 
-ValueT = TypeVar("ValueT")
 
 _ADVICE = {
     "maxmemory": "set it alone, outside of MULTI, in a cluster of level 5 or later",
@@ -105,7 +103,7 @@ def get(context: NodeContext, *patterns: bytes) -> Reply:
     "Change cluster or node settings. A fixed setting accepts only its current value.",
     Trait.AUDITED,
 )
-def set_(context: NodeContext, *arguments: bytes) -> "Reply | Barrier":
+def set_(context: NodeContext, *arguments: bytes) -> Reply | Barrier:
     """Changes all the given settings or none. Cluster-wide settings change in a single write."""
     pairs = list(zip(arguments[::2], arguments[1::2], strict=False))
     _check_requirepass(pairs, is_open=context.part(Logins).known.users.is_open)
@@ -208,7 +206,7 @@ def _parse_changes(
     return of_cluster, of_node
 
 
-def _parse(name: str, parse: Callable[[bytes], ValueT], text: bytes) -> ValueT:
+def _parse[ValueT](name: str, parse: Callable[[bytes], ValueT], text: bytes) -> ValueT:
     try:
         return parse(text)
     except RefusedError as error:

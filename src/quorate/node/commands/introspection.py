@@ -60,7 +60,7 @@ def count(context: NodeContext) -> Reply:
 
 
 @_COMMAND.define("DOCS [<command> ...]", "Return documentation on commands.")
-def docs(context: NodeContext, *names: bytes) -> "Reply | Immediate":
+def docs(context: NodeContext, *names: bytes) -> Reply | Immediate:
     parser = context.parser
     if not names:
         return Immediate(_all_docs(parser.table, parser.level, context.state.protocol))

@@ -84,7 +84,7 @@ class ReplySlot:
     )
 
     def __init__(
-        self, connection: "Connection", kind: RequestKind, size: int, arrived_at: int, deadline: int
+        self, connection: Connection, kind: RequestKind, size: int, arrived_at: int, deadline: int
     ) -> None:
         self.connection = connection
         self.kind = kind
@@ -207,7 +207,7 @@ class Answers:
             self.over_limit.append((slot.connection, name, [limit] * limits.count(limit)))
 
     def add_immediate(
-        self, connection: "Connection", reply: bytes, name: str, inner_name: str
+        self, connection: Connection, reply: bytes, name: str, inner_name: str
     ) -> None:
         """Counts the errors in an immediate reply."""
         limits = self.errors.add_replies(reply, 1, name)
@@ -251,7 +251,7 @@ class Connection(ConnectionInput):
         limits: NodeLimits,
         memory: ClientMemory,
         answers: Answers,
-        active: "dict[int, Connection]",
+        active: dict[int, Connection],
         *,
         addresses: tuple[str, str] = ("", ""),
         descriptor: int = -1,
@@ -283,7 +283,7 @@ class Connection(ConnectionInput):
         self._push_count = 0
 
     @staticmethod
-    def without_client(limits: NodeLimits, memory: ClientMemory | None = None) -> "Connection":
+    def without_client(limits: NodeLimits, memory: ClientMemory | None = None) -> Connection:
         """Returns a connection for writes that come from no client. They count in `memory`."""
         connection = Connection(NO_CLIENT, limits, memory or ClientMemory(limits), Answers(), {})
         connection._phase = Phase.GONE

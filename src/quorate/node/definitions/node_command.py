@@ -19,7 +19,7 @@ inside a batch that cannot be parsed.
 """
 
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
@@ -36,7 +36,7 @@ from quorate.node.connections.state import ConnectionState
 from quorate.node.connections.waiter import Waiter
 from quorate.node.definitions.parser import Arguments, Parser
 from quorate.node.monitoring.log_lines import MAX_AUDITED_WORDS, audit_line
-from quorate.node.turn import NodeParts, PartT
+from quorate.node.turn import NodeParts
 from quorate.protocol.replies import Reply
 from quorate.wire.resp_reply import encode_reply
 
@@ -55,10 +55,10 @@ class Barrier:
         """Gets the slot and the time before the reply is sent, and may replace the reply."""
 
 
-CommandResult: TypeAlias = "Reply | Immediate | Request | Barrier | Wait | Waiter"
+type CommandResult = Reply | Immediate | Request | Barrier | Wait | Waiter
 """What a command's function returns: a reply, as a value or encoded; a request, which needs other
 nodes; a wait, after which the function is called again; or a call that waits for an element."""
-NodeRun: TypeAlias = "Callable[..., CommandResult]"
+type NodeRun = Callable[..., CommandResult]
 """Takes a `NodeContext` and the arguments."""
 
 
@@ -214,7 +214,7 @@ class NodeContext:
         """The feature level of the cluster."""
         return self.parser.level
 
-    def part(self, kind: type[PartT]) -> PartT:
+    def part[PartT](self, kind: type[PartT]) -> PartT:
         """Returns the node's part of this type, or a shared object such as its `Overview`."""
         return self.node.get(kind)
 
@@ -242,13 +242,13 @@ class NodeContext:
             self.audit()
         return result
 
-    def encode(self, reply: "Reply | Immediate") -> bytes:
+    def encode(self, reply: Reply | Immediate) -> bytes:
         """Encodes a reply in the protocol that the connection has after the call."""
         if isinstance(reply, Immediate):
             return reply.reply
         return encode_reply(reply, self.connection.state.protocol)
 
-    def inner(self, arguments: Arguments, size: int) -> "NodeContext":
+    def inner(self, arguments: Arguments, size: int) -> NodeContext:
         """Returns the context of a call inside this one."""
         return NodeContext(self.node, self.parser, self.connection, arguments, size, self.now)
 

@@ -145,7 +145,7 @@ class Backups(NodePart):
                 return [TAKING, taker.bytes_taken, 0, download.index]
         return [download.stage, download.done, download.size, download.index]
 
-    def next_piece(self, connection: Connection, now: int) -> "Reply | Wait":
+    def next_piece(self, connection: Connection, now: int) -> Reply | Wait:
         """Returns the next piece, or a `Wait` if the piece is still being read from disk."""
         download = self._download_of(connection)
         if download is None:

@@ -145,7 +145,7 @@ class OwnSession(TicketHolder):
         """The id of the session; None if it is not open."""
         return self._session
 
-    def sibling(self, use: SessionUse, encode_reply: EncodeReply) -> "OwnSession":
+    def sibling(self, use: SessionUse, encode_reply: EncodeReply) -> OwnSession:
         """Returns an additional session for this node, with its own owner id."""
         other = OwnSession(NodeId(0), 0, self._limits, encode_reply=encode_reply)
         other._owner = self._owner ^ int(use.value)

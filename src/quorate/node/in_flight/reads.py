@@ -41,7 +41,7 @@ class PendingRead(TicketHolder):
     __slots__ = ("_reads", "read", "reserved_bytes", "slot", "ticket")
 
     def __init__(
-        self, reads: "PendingReads", slot: ReplySlot, read: Read, reserved_bytes: int
+        self, reads: PendingReads, slot: ReplySlot, read: Read, reserved_bytes: int
     ) -> None:
         self._reads = reads
         self.ticket = 0

@@ -37,13 +37,13 @@ class Histogram:
         self.count += times
         self.sum_us += duration_us * times
 
-    def include(self, other: "Histogram") -> None:
+    def include(self, other: Histogram) -> None:
         """Adds all durations of another histogram."""
         self.buckets = [a + b for a, b in zip(self.buckets, other.buckets, strict=True)]
         self.count += other.count
         self.sum_us += other.sum_us
 
-    def moved(self, mover: Mover) -> "Histogram":
+    def moved(self, mover: Mover) -> Histogram:
         """Returns a copy; see `quorate.defragmentation`."""
         mover.keep(self)
         copy = Histogram()

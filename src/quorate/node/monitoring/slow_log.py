@@ -36,7 +36,7 @@ class _SlowCommand:
         self._address = address
         self._name = name
 
-    def moved(self, mover: Mover) -> "_SlowCommand":
+    def moved(self, mover: Mover) -> _SlowCommand:
         mover.keep(self)
         words = [*map(mover.string, self._arguments)]
         return _SlowCommand(

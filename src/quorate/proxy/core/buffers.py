@@ -50,10 +50,10 @@ class BufferLimit:
         self.used_bytes = 0
         self._clients: dict[ClientBuffers, None] = {}
 
-    def add(self, client: "ClientBuffers") -> None:
+    def add(self, client: ClientBuffers) -> None:
         self._clients[client] = None
 
-    def remove(self, client: "ClientBuffers") -> None:
+    def remove(self, client: ClientBuffers) -> None:
         self._clients.pop(client, None)
 
     def note_growth(self, size: int) -> None:

@@ -54,7 +54,7 @@ def track_reads(client: ProxyClient, commands: list[Words]) -> Exchange[bool]:
             client.invalidations.doubt_replies()
         try:
             yield from ask(client, [b"EXISTS", *keys], pin)
-        except (PinLostError, RefusedError):
+        except PinLostError, RefusedError:
             client.invalidations.send_after_replies(keys)
     return True
 

@@ -78,7 +78,7 @@ class ProxyClients:
         route: Route,
         rng: random.Random,
         settings: ProxySettings,
-        execute_next: Callable[["ProxyClient"], Exchange[list[bytes]]],
+        execute_next: Callable[[ProxyClient], Exchange[list[bytes]]],
         journals: JournalDirectory | None,
     ) -> None:
         self.host = host
@@ -111,18 +111,18 @@ class ProxyClients:
         self._kept_alive: dict[ProxyClient, None] = {}
         self._logged: set[str] = set()
 
-    def add(self, client: "ProxyClient") -> None:
+    def add(self, client: ProxyClient) -> None:
         self.by_id[client.id] = client
         self.buffers.add(client.buffers)
 
-    def remove(self, client: "ProxyClient") -> None:
+    def remove(self, client: ProxyClient) -> None:
         self.by_id.pop(client.id, None)
         self.buffers.remove(client.buffers)
 
-    def note_subscribing(self, client: "ProxyClient", *, is_subscribing: bool) -> None:
+    def note_subscribing(self, client: ProxyClient, *, is_subscribing: bool) -> None:
         (self.subscribing.add if is_subscribing else self.subscribing.discard)(client)
 
-    def note_tracking(self, client: "ProxyClient") -> None:
+    def note_tracking(self, client: ProxyClient) -> None:
         """Updates `caches` after a client's tracking may have started or ended."""
         if (pin := client.tracking_pin) is None:
             self.caches.pop(client, None)
@@ -143,7 +143,7 @@ class ProxyClients:
             self._logged.add(text)
             self.host.warn(text)
 
-    def keep_alive(self, client: "ProxyClient") -> bool:
+    def keep_alive(self, client: ProxyClient) -> bool:
         """Keeps a client from timing out during its current command. Returns whether it can."""
         if not client.can_be_kept_alive:
             return False
@@ -705,7 +705,7 @@ class ProxyClient:
             self._enter(_LAST_COMMANDS)
         self.input.clear()
 
-    def kill(self, killer: "ProxyClient") -> None:
+    def kill(self, killer: ProxyClient) -> None:
         """Kills the client, and drops its waiting commands.
 
         A write in flight is answered first, or the client would resend it.

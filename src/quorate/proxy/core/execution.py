@@ -7,14 +7,12 @@ result of each, and returns the encoded replies.
 from collections import OrderedDict
 from collections.abc import Generator
 from functools import partial
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.pipelines.requests import LinkRequest
 from quorate.proxy.core.links import DrivenLink, ProxyHost
 from quorate.proxy.core.pinned import Pin, PinLostError
-
-ResultT = TypeVar("ResultT")
 
 
 class LinkCall:
@@ -57,11 +55,11 @@ class Pause(NamedTuple):
     """Whether the client counts as blocked. Then the result may also be an exception."""
 
 
-Exchange = Generator[LinkRequest | LinkCall | Pause, Any, ResultT]
+type Exchange[ResultT] = Generator[LinkRequest | LinkCall | Pause, Any, ResultT]
 """A command handler. For a bare `LinkRequest`, `ProxyClient` chooses the link and deadline."""
 
 
-_Steps = Generator[LinkRequest | LinkCall | Pause | list[bytes], Any, None]
+_Steps = Generator[LinkRequest | LinkCall | Pause | list[bytes], Any]
 
 
 def _yielding_replies(exchange: Exchange[list[bytes]]) -> _Steps:

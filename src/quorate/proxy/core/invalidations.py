@@ -49,7 +49,7 @@ class ClientInvalidations:
         self._doubts_replies = False
         self._will_empty = False
 
-    def redirect_to(self, target: "ClientInvalidations | None") -> None:
+    def redirect_to(self, target: ClientInvalidations | None) -> None:
         if self._target is not None:
             del self._target.sources[self]
         self._target = target

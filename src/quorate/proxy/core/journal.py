@@ -101,7 +101,7 @@ class Record:
 
     def __init__(
         self,
-        journal: "Journal",
+        journal: Journal,
         number: int,
         user: bytes,
         database: int,

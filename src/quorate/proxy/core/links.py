@@ -9,10 +9,10 @@ import random
 from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from quorate.client.core.engine.cluster_pin import HOW_TO_SWITCH
-from quorate.client.core.engine.interface import Arguments, Core, Core_co, CoreDriver
+from quorate.client.core.engine.interface import Arguments, Core, CoreDriver
 from quorate.client.core.engine.route import Profile, Route
 from quorate.client.core.errors import AuthenticationError, ClerkError, TlsError, WrongClusterError
 from quorate.client.core.pipelines.link import CommandLink
@@ -28,8 +28,6 @@ A higher limit would produce smaller batches, which cost the nodes more.
 LARGE_BYTES: Final = 16 * 1024
 MAX_MOVES: Final = 64
 """How many subscribers may look for a new node at the same time."""
-
-CoreT = TypeVar("CoreT", bound=Core)
 
 
 # ---------------------------------------------------------------------- the size of replies
@@ -54,7 +52,7 @@ class ReplyMeter:
         self._on_growth = on_growth
         self._step_bytes = step_bytes
 
-    def new_parser(self) -> "MeteredParser":
+    def new_parser(self) -> MeteredParser:
         return MeteredParser(self)
 
     def end_turn(self) -> None:
@@ -107,9 +105,9 @@ def describe_refusal(refusal: ClerkError) -> str:
     return f"{problem}: {refusal}. Check the proxy's --tls-dir and --servers"
 
 
-class ProxyDriver(CoreDriver[Core_co], Protocol[Core_co]):
+class ProxyDriver[CoreT: Core](CoreDriver[CoreT], Protocol):
     @property
-    def core(self) -> Core_co:
+    def core(self) -> CoreT:
         """The core, for reading only. It does not yet reflect what was just submitted or posted."""
 
     def suspend(self) -> None:
@@ -126,7 +124,9 @@ class ProxyHost(Protocol):
 
     def call_later(self, delay_us: int, action: Callable[[], None]) -> None: ...
 
-    def drive(self, new_core: Callable[[], CoreT], meter: ReplyMeter) -> ProxyDriver[CoreT]:
+    def drive[CoreT: Core](
+        self, new_core: Callable[[], CoreT], meter: ReplyMeter
+    ) -> ProxyDriver[CoreT]:
         """Returns a driver that uses the meter's parsers, and reports each turn's end to it."""
 
     def warn(self, text: str) -> None: ...

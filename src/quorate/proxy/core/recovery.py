@@ -38,7 +38,7 @@ _FENCE = [b"LLEN", b"quorate:fence"]
 _RETRY_US = 250_000
 _TRANSIENT = {Meaning.TRY_ELSEWHERE, Meaning.TRY_LATER, Meaning.UNKNOWN}
 
-_Steps = Generator[LinkRequest, Any, None]
+_Steps = Generator[LinkRequest, Any]
 
 
 class Recovery:

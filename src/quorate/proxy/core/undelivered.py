@@ -71,7 +71,7 @@ class GroupRead(NamedTuple):
     """The id after which each stream is read; `>` for new entries."""
 
     @classmethod
-    def of(cls, command: Words) -> "GroupRead | None":
+    def of(cls, command: Words) -> GroupRead | None:
         """Returns None for another command, or for a malformed one."""
         if command[0].upper() != GROUP_READ:
             return None
@@ -99,7 +99,7 @@ class GroupConsumer(NamedTuple):
     name: bytes
 
     @classmethod
-    def of(cls, profile: Profile, stream: bytes, group: bytes, name: bytes) -> "GroupConsumer":
+    def of(cls, profile: Profile, stream: bytes, group: bytes, name: bytes) -> GroupConsumer:
         return cls(user_of(profile), profile.database, stream, group, name)
 
 

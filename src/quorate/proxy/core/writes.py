@@ -62,7 +62,7 @@ def send_write(
         request.generation = generation
     try:
         replies: list[RawReply] = yield from client.links.sender.send(request)
-    except (NoRouteError, OutcomeUnknownError):
+    except NoRouteError, OutcomeUnknownError:
         if request.may_be_executed:
             resends.note_unknown_outcome(client.profile, commands)
         raise

@@ -64,7 +64,7 @@ class FreeSpace:
         self._bytes = free_bytes(self._directory)
 
 
-def _repeat(reference: "weakref.WeakMethod[Callable[[], None]]") -> None:
+def _repeat(reference: weakref.WeakMethod[Callable[[], None]]) -> None:
     while (work := reference()) is not None:
         work()
         del work

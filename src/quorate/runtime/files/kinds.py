@@ -53,7 +53,7 @@ class FileKind(enum.Enum):
         self.advice = advice
         """The command that handles such a file, or the likely cause. May be empty."""
 
-    def describe(self, compressions: "tuple[FileKind, ...]" = ()) -> str:
+    def describe(self, compressions: tuple[FileKind, ...] = ()) -> str:
         """Returns the description and the advice, worded to follow "it is"."""
         what = ", ".join(kind.phrase for kind in (self, *reversed(compressions)))
         return f"{what}: {self.advice}" if self.advice else what

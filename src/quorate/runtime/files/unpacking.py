@@ -1,7 +1,7 @@
 """Reads compressed, tar and zip files as streams, from a file or a pipe.
 
-The standard library handles gzip, bzip2 and xz. It lacks lz4, and zstd before Python 3.14, so these
-two formats are piped through the `lz4` and `zstd` programs.
+The standard library handles gzip, bzip2, xz and zstd. It lacks lz4, which is piped through the
+`lz4` program.
 """
 
 import contextlib
@@ -12,9 +12,9 @@ import shutil
 import subprocess
 import time
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Buffer, Callable, Iterator
 from pathlib import Path
-from typing import IO, Any, NamedTuple
+from typing import IO, NamedTuple
 
 from quorate.runtime.files.kinds import HEAD_BYTES, FileKind, kind_of
 
@@ -117,9 +117,10 @@ class _Reader(io.RawIOBase):
     def readable(self) -> bool:
         return True
 
-    def readinto(self, buffer: Any) -> int:  # noqa: ANN401 - Python 3.11 has no type for it
-        data = self._read(min(len(buffer), _CHUNK_BYTES))
-        buffer[: len(data)] = data
+    def readinto(self, buffer: Buffer) -> int:
+        view = memoryview(buffer)
+        data = self._read(min(len(view), _CHUNK_BYTES))
+        view[: len(data)] = data
         return len(data)
 
 
@@ -164,7 +165,7 @@ def _checked(read: Callable[[int], bytes], name: str, *errors: type[Exception]) 
 
 @contextlib.contextmanager
 def _decompressed(stream: IO[bytes], kind: FileKind) -> Iterator[IO[bytes]]:
-    # Imported late: Python can be built without bz2 and lzma, and most commands need neither.
+    # Imported late: Python can be built without these libraries, and most commands need none.
     name = kind.name.lower()
     if kind is FileKind.GZIP:
         import gzip  # noqa: PLC0415
@@ -181,31 +182,35 @@ def _decompressed(stream: IO[bytes], kind: FileKind) -> Iterator[IO[bytes]]:
 
         with lzma.LZMAFile(stream) as xz:
             yield _checked(xz.read1, name, lzma.LZMAError)
+    elif kind is FileKind.ZSTD:
+        from compression import zstd  # noqa: PLC0415
+
+        window = zstd.DecompressionParameter.window_log_max
+        with zstd.ZstdFile(stream, options={window: window.bounds()[1]}) as frames:
+            yield _checked(frames.read1, name, zstd.ZstdError)
     else:
-        with contextlib.closing(_Decompressor(name, stream)) as program:
+        with contextlib.closing(_Lz4Process(stream)) as program:
             yield io.BufferedReader(_Reader(program.read), _CHUNK_BYTES)
 
 
-class _Decompressor:
-    """Streams data through a `zstd` or `lz4` subprocess."""
+class _Lz4Process:
+    """Streams data through the program `lz4`."""
 
-    def __init__(self, name: str, source: IO[bytes]) -> None:
-        program = shutil.which(name)
+    def __init__(self, source: IO[bytes]) -> None:
+        program = shutil.which("lz4")
         if program is None:
             raise UnpackError(
-                f"it is compressed with {name}, and the program `{name}` is not installed: install "
+                "it is compressed with lz4, and the program `lz4` is not installed: install "
                 "it, or unpack the file on another machine"
             )
-        options = ["--long=31"] if name == "zstd" else []  # accepts every window size
         pipe = subprocess.PIPE
         self._process = subprocess.Popen(  # noqa: S603 - fixed arguments
-            [program, "-d", "-c", *options], stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0
+            [program, "-d", "-c"], stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0
         )
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._input, self._output = self._process.stdin, self._process.stdout
         os.set_blocking(self._input.fileno(), False)
-        self._name = name
         self._source = source
         self._unsent = memoryview(b"")
 
@@ -217,7 +222,7 @@ class _Decompressor:
         assert self._process.stderr is not None
         complaint = self._process.stderr.read().decode(errors="replace")
         if status := self._process.wait():
-            raise _damaged(self._name, complaint.strip().rpartition(": ")[2] or f"status {status}")
+            raise _damaged("lz4", complaint.strip().rpartition(": ")[2] or f"status {status}")
         return b""
 
     def close(self) -> None:
@@ -247,7 +252,7 @@ def _tar_members(stream: IO[bytes]) -> Iterator[PackedFile]:
         """Raises on a damaged or missing header, where `tarfile` would silently stop reading."""
 
         @classmethod
-        def fromtarfile(cls, file: tarfile.TarFile) -> "StrictHeader":
+        def fromtarfile(cls, file: tarfile.TarFile) -> StrictHeader:
             try:
                 return super().fromtarfile(file)
             except tarfile.EOFHeaderError:  # type: ignore[attr-defined]

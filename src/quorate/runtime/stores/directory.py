@@ -16,7 +16,6 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from quorate.archive.object_store import ArchiveError, NoSuchObjectError, StoredObject
 from quorate.runtime.files.local_file import LocalFile
@@ -29,9 +28,6 @@ from quorate.runtime.files.ownership import (
 from quorate.runtime.files.system_errors import explained
 from quorate.runtime.stores.objects import is_directory, is_name, pieces_of
 from quorate.storage.disk import Readable
-
-PathT = TypeVar("PathT", str, Path)
-ResultT = TypeVar("ResultT")
 
 ABANDONED_AFTER_S = 3600
 """A temporary file that has not changed for this long is removed. If its writer still runs, that
@@ -100,7 +96,7 @@ class DirectoryStore:
         with _translated("read", path):
             try:
                 return _again_if_stale(Path.read_bytes, path)
-            except (FileNotFoundError, IsADirectoryError):
+            except FileNotFoundError, IsADirectoryError:
                 return None
 
     @contextlib.contextmanager
@@ -187,7 +183,9 @@ class _OpenObject:
             raise _archive_error("read", self._path, error) from error
 
 
-def _again_if_stale(operation: Callable[[PathT], ResultT], path: PathT) -> ResultT:
+def _again_if_stale[PathT: (str, Path), ResultT](
+    operation: Callable[[PathT], ResultT], path: PathT
+) -> ResultT:
     try:
         return operation(path)
     except OSError as error:
@@ -208,7 +206,7 @@ def _scan(directory: str, after: str, path: Path) -> list[str]:
         )
 
 
-def _in_directory(action: Callable[[Path], ResultT], path: Path) -> ResultT:
+def _in_directory[ResultT](action: Callable[[Path], ResultT], path: Path) -> ResultT:
     """Runs an action that creates the file `path`, after creating its directory if necessary."""
     for _ in range(_MAX_ATTEMPTS):
         with contextlib.suppress(FileNotFoundError):

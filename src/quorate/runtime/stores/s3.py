@@ -18,7 +18,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from functools import partial
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple
 
 import boto3
 import botocore.session
@@ -39,8 +39,6 @@ from quorate.runtime.stores.s3_errors import (
     is_temporary,
 )
 from quorate.storage.disk import Readable
-
-ResultT = TypeVar("ResultT")
 
 PART_BYTES = 8 * 1024 * 1024
 """The part size of multipart uploads, sent one part at a time. It grows for objects over 78 GiB."""
@@ -67,7 +65,7 @@ READ_TIMEOUT_S = 15
 _MAX_UNANNOUNCED_BYTES = 64 * 1024
 """A larger body waits for `100 Continue`, which costs a round trip."""
 
-Client: TypeAlias = Any
+type Client = Any
 """A boto3 client, whose class is generated at run time."""
 
 log = logging.getLogger("quorate")
@@ -213,7 +211,7 @@ class S3Store:
             )
         return data
 
-    def _request(
+    def _request[ResultT](
         self,
         action: str,
         name: str,

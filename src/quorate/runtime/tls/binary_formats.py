@@ -64,7 +64,7 @@ def _from_pkcs7(content: bytes) -> _Objects:
 def _from_pkcs12(path: Path, content: bytes) -> _Objects:
     try:
         key, own, others = pkcs12.load_key_and_certificates(content, password=None)
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+    except ValueError, UnsupportedAlgorithm, x509.InvalidVersion:
         raise CertificateError(
             f"{path} is PKCS#12 with a password, or damaged: convert it with `openssl pkcs12 -in "
             f"{shlex.quote(str(path))} -nodes -out FILE`, and for an old file add -legacy"

@@ -8,7 +8,7 @@
     issued/SERIAL.crt           a copy of each certificate, so it can be revoked after a renewal
 
 Keys are ECDSA P-256, which every TLS library supports. Certificates have the extensions that RFC
-5280 and the strict checks of Python 3.13 require.
+5280 and the strict checks of Python require.
 """
 
 import ipaddress
@@ -19,7 +19,7 @@ import tempfile
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import NamedTuple, Self, TypeVar
+from typing import NamedTuple, Self
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -38,8 +38,6 @@ _CLOCK_SKEW = timedelta(hours=1)
 _PEM = serialization.Encoding.PEM
 _MAX_COMMON_NAME = 64
 _REVOCATION_LIST = re.compile(rb"-----BEGIN X509 CRL-----.+?-----END X509 CRL-----", re.DOTALL)
-
-Parsed = TypeVar("Parsed")
 
 
 class CertificateAuthorityError(Exception):
@@ -203,7 +201,7 @@ class CertificateAuthority:
         certificate = _read(path, x509.load_pem_x509_certificate)
         try:
             certificate.verify_directly_issued_by(self._certificate)
-        except (ValueError, TypeError, InvalidSignature):
+        except ValueError, TypeError, InvalidSignature:
             raise CertificateAuthorityError(
                 f"{path} was signed by another authority than {self.ca}"
             ) from None
@@ -312,12 +310,12 @@ def _parse_key(content: bytes) -> ec.EllipticCurvePrivateKey:
     return key
 
 
-def _read(path: Path, parse: Callable[[bytes], Parsed]) -> Parsed:
+def _read[Parsed](path: Path, parse: Callable[[bytes], Parsed]) -> Parsed:
     try:
         return parse(path.read_bytes())
     except OSError as error:
         raise CertificateAuthorityError(f"cannot read {path}: {explained(error)}") from None
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise CertificateAuthorityError(
             f"{path} is damaged, or `quorate cert` has not made it"
         ) from None

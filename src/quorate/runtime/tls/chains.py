@@ -10,7 +10,6 @@ import warnings
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -38,8 +37,6 @@ _MILLISECOND = timedelta(milliseconds=1)
 _MAX_NAMED_AUTHORITIES = 3
 _SERVER = {"serverAuth": ExtendedKeyUsageOID.SERVER_AUTH}
 _BOTH_ROLES = _SERVER | {"clientAuth": ExtendedKeyUsageOID.CLIENT_AUTH}
-
-_Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 
 
 def parse_certificates(path: Path, blocks: Iterable[Block]) -> list[x509.Certificate]:
@@ -99,7 +96,7 @@ def _signs(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
         certificate.verify_directly_issued_by(issuer)
     except InvalidSignature:
         return False
-    except (ValueError, TypeError, UnsupportedAlgorithm):  # OpenSSL knows more algorithms
+    except ValueError, TypeError, UnsupportedAlgorithm:  # OpenSSL knows more algorithms
         pass
     return True
 
@@ -291,7 +288,9 @@ class Diagnosis:
         return f"the {kind} {_text(held.subject)} in {file}"
 
 
-def _extension(held: x509.Certificate, kind: type[_Extension]) -> _Extension | None:
+def _extension[Extension: x509.ExtensionType](
+    held: x509.Certificate, kind: type[Extension]
+) -> Extension | None:
     try:
         return held.extensions.get_extension_for_class(kind).value
     except (

@@ -24,7 +24,7 @@ class Distrust(enum.Enum):
     OTHER = (1,)
 
     @classmethod
-    def of(cls, error: ssl.SSLCertVerificationError) -> "Distrust":
+    def of(cls, error: ssl.SSLCertVerificationError) -> Distrust:
         return next((kind for kind in cls if error.verify_code in kind.value), cls.OTHER)
 
 

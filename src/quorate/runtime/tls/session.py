@@ -15,7 +15,7 @@ from quorate.wire.peer_certificate import Certificate, Serial
 REQUIRED_CHECKS: Final = ssl.VERIFY_X509_PARTIAL_CHAIN
 """An intermediate authority can be trusted without trusting its root."""
 OMITTED_CHECKS: Final = ssl.VERIFY_X509_STRICT
-"""The default since Python 3.13. It rejects many CAs that were created with `openssl`."""
+"""Python's default. It rejects many CAs that were created with `openssl`."""
 
 RECORD_BYTES: Final = 16 * 1024
 """The maximum plaintext size of one record (RFC 8446 §5.1).
@@ -71,7 +71,7 @@ class TlsSession:
         """Returns the verified certificate of the other side; an empty one if it has none."""
         try:
             fields: dict[str, Any] = self._tls.getpeercert() or {}
-        except (UnicodeDecodeError, ssl.SSLError):  # OpenSSL accepts names that Python cannot read
+        except UnicodeDecodeError, ssl.SSLError:  # OpenSSL accepts names that Python cannot read
             return Certificate()
         held: dict[str, list[str]] = {"URI": [], "DNS": [], "IP Address": []}
         for kind, value in fields.get("subjectAltName", ()):

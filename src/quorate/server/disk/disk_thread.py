@@ -4,12 +4,9 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 from quorate.runtime.background import WorkerThread
 from quorate.storage.errors import StorageError
-
-ResultT = TypeVar("ResultT")
 
 
 class DiskThread:
@@ -37,7 +34,7 @@ class DiskThread:
         """Returns how long the current piece of work has taken; 0 if there is none."""
         return round((self._loop.time() - self._began_at) * 1000) if self._unfinished else 0
 
-    def do(self, work: Callable[[], ResultT], then: Callable[[ResultT], None]) -> None:
+    def do[ResultT](self, work: Callable[[], ResultT], then: Callable[[ResultT], None]) -> None:
         """Runs the work after all earlier work, and calls `then` with the result on the loop."""
         if not self._unfinished:
             self._began_at = self._loop.time()
@@ -49,7 +46,9 @@ class DiskThread:
         self._is_closed = True
         self._worker.close(waits=True)
 
-    def _run_in_thread(self, work: Callable[[], ResultT], then: Callable[[ResultT], None]) -> None:
+    def _run_in_thread[ResultT](
+        self, work: Callable[[], ResultT], then: Callable[[ResultT], None]
+    ) -> None:
         try:
             report = partial(then, work())
         except BaseException as error:  # noqa: BLE001 - reported on the loop

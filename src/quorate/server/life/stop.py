@@ -3,9 +3,6 @@
 import asyncio
 import logging
 from collections.abc import Coroutine, Mapping
-from typing import TypeVar
-
-ResultT = TypeVar("ResultT")
 
 log = logging.getLogger("quorate")
 
@@ -58,7 +55,9 @@ class StopRequest:
     async def wait(self) -> None:
         await self._is_requested.wait()
 
-    async def run_unless_stopped(self, work: Coroutine[None, None, ResultT]) -> ResultT | None:
+    async def run_unless_stopped[ResultT](
+        self, work: Coroutine[None, None, ResultT]
+    ) -> ResultT | None:
         """Returns the result of some work; None if the server has to stop first."""
         task = await _run_until(self._is_requested, work)
         return None if task is None else task.result()
@@ -91,7 +90,7 @@ def fatal_error(context: Mapping[str, object]) -> BaseException | None:
     return None if is_late_result and isinstance(error, OSError) else error
 
 
-async def _run_until(
+async def _run_until[ResultT](
     event: asyncio.Event, work: Coroutine[None, None, ResultT], timeout_s: float | None = None
 ) -> asyncio.Task[ResultT] | None:
     """Returns the finished task; cancels it and returns None if the event or timeout is first."""

@@ -123,7 +123,7 @@ def _logging_findings(node: Node) -> Iterator[None]:
         stalls.stop.set()
 
 
-async def _watch(node: Node, stalls: "_StallWatch") -> None:
+async def _watch(node: Node, stalls: _StallWatch) -> None:
     while True:
         await asyncio.sleep(CHECK_PERIOD_S)
         stalls.checks += 1

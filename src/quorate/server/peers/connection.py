@@ -49,25 +49,25 @@ class LinkOwner(Protocol):
     def why_unproven(self, node: NodeId, certificate: Certificate) -> str | None:
         """Returns why a certificate does not authenticate a node; None if it does."""
 
-    def hello_received(self, protocol: "PeerProtocol", theirs: Hello) -> None:
+    def hello_received(self, protocol: PeerProtocol, theirs: Hello) -> None:
         """Accepts or refuses the other side, by `accept` or `refuse`."""
 
     def received(self, sender: NodeId, messages: list[PeerMessage]) -> None:
         """Handles messages. An empty list signals progress of an incoming large message."""
 
-    def receipt_received(self, protocol: "PeerProtocol") -> None:
+    def receipt_received(self, protocol: PeerProtocol) -> None:
         """Handles the progress of an outgoing large message."""
 
-    def clock_message_received(self, protocol: "PeerProtocol", message: ClockMessage) -> None:
+    def clock_message_received(self, protocol: PeerProtocol, message: ClockMessage) -> None:
         """Handles a request for this node's clock, or the other node's reply with its own."""
 
-    def carrying_changed(self, protocol: "PeerProtocol") -> None:
+    def carrying_changed(self, protocol: PeerProtocol) -> None:
         """Handles the start or the end of the transfer of a large message to the other side."""
 
-    def refused(self, protocol: "PeerProtocol", error: PeerRefusedError) -> None:
+    def refused(self, protocol: PeerProtocol, error: PeerRefusedError) -> None:
         """Handles the other side's rejection of this node."""
 
-    def link_lost(self, protocol: "PeerProtocol") -> None:
+    def link_lost(self, protocol: PeerProtocol) -> None:
         """Handles the end of the connection."""
 
 
@@ -123,7 +123,7 @@ class PeerProtocol(asyncio.Protocol):
         hello = self._connection.hello
         return self.host if hello is not None and hello.peer_address == announced else ""
 
-    def receipts_are_contact(self, incoming: "PeerProtocol | None") -> bool:
+    def receipts_are_contact(self, incoming: PeerProtocol | None) -> bool:
         """Whether this outgoing connection's receipts count, given the peer's own connection."""
         heard_at = None if incoming is None else incoming.heard_at
         return self._connection.receipts_are_contact(heard_at=heard_at)

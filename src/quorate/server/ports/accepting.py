@@ -63,7 +63,7 @@ class Acceptor:
         for _ in range(max(1, min(MAX_ACCEPTS, self._free_places() // ITERATIONS_TO_FILL))):
             try:
                 connection, _ = self._listening.accept()
-            except (BlockingIOError, ConnectionError):  # none is waiting, or it was reset
+            except BlockingIOError, ConnectionError:  # none is waiting, or it was reset
                 return
             except OSError as error:
                 log.warning("cannot accept connections for %g s: %s", RETRY_S, error.strerror)

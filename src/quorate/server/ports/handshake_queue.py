@@ -17,17 +17,15 @@ on its ClientHello. Until then it costs little memory, and dropping it wastes no
 
 from collections import OrderedDict
 from collections.abc import Hashable
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 STALL_S = 3.0
 """A begun handshake has stalled if it has taken no step for this long."""
 REPLACEMENT_PERIOD_S = 0.1
 """A port replaces at most one stalled handshake in this period."""
 
-HandshakeT = TypeVar("HandshakeT", bound=Hashable)
 
-
-class Batch(NamedTuple, Generic[HandshakeT]):
+class Batch[HandshakeT: Hashable](NamedTuple):
     """The next work for the queue's owner."""
 
     steps: list[HandshakeT]
@@ -36,7 +34,7 @@ class Batch(NamedTuple, Generic[HandshakeT]):
     """The handshakes that have lost their places, and are no longer in the queue."""
 
 
-class _Origin(Generic[HandshakeT]):
+class _Origin[HandshakeT: Hashable]:
     """The handshakes of one IPv4 address or IPv6 network. Each collection has the oldest first."""
 
     def __init__(self, name: str) -> None:
@@ -52,7 +50,7 @@ class _Origin(Generic[HandshakeT]):
         return len(self.new) + len(self.begun)
 
 
-class HandshakeQueue(Generic[HandshakeT]):
+class HandshakeQueue[HandshakeT: Hashable]:
     """The pending handshakes of one port.
 
     Args:

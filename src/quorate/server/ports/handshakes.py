@@ -111,7 +111,7 @@ class Handshakes:
                 waiting.cancel()
         self._thread.close(waits=False)
 
-    def add(self, handshake: "_Handshake", origin: str) -> None:
+    def add(self, handshake: _Handshake, origin: str) -> None:
         """Adds a new connection."""
         self._pending.add(handshake, origin)
         if self._is_closed:
@@ -124,11 +124,11 @@ class Handshakes:
             reason = f"{self._limit} TLS handshakes are pending, the most from this address"
             self._pending.first_to_drop().expire(reason)
 
-    def remove(self, handshake: "_Handshake") -> None:
+    def remove(self, handshake: _Handshake) -> None:
         self._pending.discard(handshake)
         self._start_work()  # another handshake may be waiting for this place
 
-    def enqueue(self, handshake: "_Handshake") -> None:
+    def enqueue(self, handshake: _Handshake) -> None:
         """Queues the next step of a handshake."""
         self._pending.input_arrived(handshake)
         self._start_work()
@@ -139,7 +139,7 @@ class Handshakes:
             self._working = asyncio.create_task(self._work())
             self._working.add_done_callback(report_failure)
 
-    def _take_batch(self) -> list["_Handshake"]:
+    def _take_batch(self) -> list[_Handshake]:
         loop = asyncio.get_running_loop()
         steps, replaced = self._pending.take_batch(BATCH_STEPS, loop.time())
         for handshake in steps:
@@ -173,7 +173,7 @@ def handshake_limit() -> int:
     )
 
 
-def _compute(batch: list["_Handshake"]) -> int:
+def _compute(batch: list[_Handshake]) -> int:
     """Advances each handshake by one step. Returns the CPU time used, in microseconds."""
     began_ns = time.thread_time_ns()
     for handshake in batch:

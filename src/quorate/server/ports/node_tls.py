@@ -154,7 +154,7 @@ class NodeTls:
                 contents.append(b"")
         return contents
 
-    def _load(self) -> "TlsContexts":
+    def _load(self) -> TlsContexts:
         # A node without TLS saves the time and memory of importing `cryptography`.
         from quorate.runtime.tls.contexts import load_contexts  # noqa: PLC0415
 

@@ -139,8 +139,7 @@ def drop_spare_objects() -> None:
 
     Only a full collection frees spare tuples and floats. That is fast once all objects are frozen.
     """
-    name = "_clear_internal_caches" if sys.version_info >= (3, 13) else "_clear_type_cache"
-    getattr(sys, name)()  # the type cache holds up to 4,096 attribute names
+    sys._clear_internal_caches()  # noqa: SLF001 - documented; frees up to 4,096 attribute names
     exempt_from_collection()
     gc.collect()
 

@@ -69,7 +69,7 @@ def write_output_in_background(
     sys.stdout, sys.stderr = _text(stdout, sys.stdout), _text(stderr or stdout, sys.stderr)
 
 
-def _text(output: "BackgroundOutput", replaced: TextIO) -> TextIO:
+def _text(output: BackgroundOutput, replaced: TextIO) -> TextIO:
     replaced.flush()
     return io.TextIOWrapper(
         output, encoding=replaced.encoding, errors=replaced.errors, line_buffering=True
@@ -88,7 +88,7 @@ class _Gap(NamedTuple):
     first_s: float
     last_s: float
 
-    def with_piece(self, piece: _Piece) -> "_Gap":
+    def with_piece(self, piece: _Piece) -> _Gap:
         lines = max(1, piece.data.count(b"\n"))
         return _Gap(self.lines + lines, self.first_s, piece.time_s)
 

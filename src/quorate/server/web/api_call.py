@@ -7,7 +7,7 @@ logging therefore work the same on the HTTP port as on the client port.
 import asyncio
 from dataclasses import dataclass
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -19,8 +19,6 @@ from quorate.server.clients.clients import Clients
 from quorate.server.web.http_connection import HttpError, HttpRequest
 from quorate.storage.store import Store
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
-
-ArgumentsT = TypeVar("ArgumentsT", bound=msgspec.Struct)
 
 MAX_REPLY_BYTES = 8 * 1024 * 1024
 """The maximum total size of one pipeline's replies. More would take too long to copy."""
@@ -42,7 +40,7 @@ class ApiCall:
     """An API request that has passed the checks in `site`."""
 
     request: HttpRequest
-    client: "NodeClient"
+    client: NodeClient
     """A connection to the node, logged in if the request has a login."""
     access: Access
     """The login and TLS for connections to other nodes."""
@@ -59,7 +57,7 @@ class ApiCall:
         """Raises `HttpError` unless the node accepts the client as one of its users."""
         await self.client.call("QUORATE.SERVERS")  # needs no permission
 
-    def arguments(self, shape: type[ArgumentsT]) -> ArgumentsT:
+    def arguments[ArgumentsT: msgspec.Struct](self, shape: type[ArgumentsT]) -> ArgumentsT:
         """Decodes the request's body, or raises `HttpError`."""
         try:
             return msgspec.json.decode(self.request.body, type=shape)

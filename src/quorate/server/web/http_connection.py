@@ -114,7 +114,7 @@ class HttpStream(asyncio.BufferedProtocol):
     """
 
     def __init__(
-        self, on_open: Callable[["HttpStream"], None], tls: TlsSession | None = None
+        self, on_open: Callable[[HttpStream], None], tls: TlsSession | None = None
     ) -> None:
         self.tls = tls
         self.host = ""

@@ -79,7 +79,7 @@ class FaultKinds:
         self._notify = notify
         self._is_over = False
 
-    def inject(self, kind: "Kind") -> bool:
+    def inject(self, kind: Kind) -> bool:
         """Injects a fault of a kind; returns whether it had any effect."""
         name = name_of(kind)
         if name not in self._rngs:

@@ -145,11 +145,11 @@ class Operator:
         self._connection = _Connection(self, address, self._dial)
         self._scheduler.after(_REPLY_TIMEOUT_US, partial(self._time_out, self._connection))
 
-    def _time_out(self, connection: "_Connection") -> None:
+    def _time_out(self, connection: _Connection) -> None:
         if self._connection is connection:
             connection.stream.close()
 
-    def connection_lost(self, connection: "_Connection") -> None:
+    def connection_lost(self, connection: _Connection) -> None:
         if self._connection is connection:
             self._connection = None
             self._pause()

@@ -46,7 +46,7 @@ class _DurableLog:
             f"term {self.term}, vote {self.voted_for} and entries {self.start.index + 1} to {last}"
         )
 
-    def copy(self) -> "_DurableLog":
+    def copy(self) -> _DurableLog:
         log = _DurableLog()
         log.term, log.voted_for, log.start = self.term, self.voted_for, self.start
         log.entries = list(self.entries)
@@ -80,7 +80,7 @@ class _DurableLog:
         self.start = start
         return dropped
 
-    def joined_with(self, snapshot: SnapshotMetadata | None) -> "_DurableLog":
+    def joined_with(self, snapshot: SnapshotMetadata | None) -> _DurableLog:
         """Returns the log that a restart builds from this log and a snapshot (Raft §7)."""
         if snapshot is None or self.term_at(snapshot.index) == snapshot.term:
             return self

@@ -297,16 +297,16 @@ def links_between(side: set[NodeId], other: set[NodeId]) -> list[Link]:
 class StreamServer(Protocol):
     """The server's end of a stream."""
 
-    def stream_opened(self, stream: "ClientStream") -> bool:
+    def stream_opened(self, stream: ClientStream) -> bool:
         """Accepts a client's connection; returns False if the server is down."""
 
-    def stream_data(self, stream: "ClientStream", data: bytes) -> None:
+    def stream_data(self, stream: ClientStream, data: bytes) -> None:
         """Handles bytes that the client has sent."""
 
-    def stream_ended(self, stream: "ClientStream") -> None:
+    def stream_ended(self, stream: ClientStream) -> None:
         """Handles the end of the client's input. The client may still read."""
 
-    def stream_lost(self, stream: "ClientStream") -> None:
+    def stream_lost(self, stream: ClientStream) -> None:
         """Frees the state of a connection that has ended."""
 
 

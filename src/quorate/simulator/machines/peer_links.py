@@ -69,7 +69,7 @@ class LinksOwner(Protocol):
 class _SimulatedLink:
     """One connection, opened by one process to another."""
 
-    def __init__(self, caller: "SimulatedLinks", called: "SimulatedLinks", hello: Hello) -> None:
+    def __init__(self, caller: SimulatedLinks, called: SimulatedLinks, hello: Hello) -> None:
         self.hello = hello
         """The caller's hello, as it was sent."""
         self.caller = caller
@@ -79,7 +79,7 @@ class _SimulatedLink:
         self.is_over = False
         """Whether the link is closed. The two processes may not have noticed yet."""
 
-    def other_end(self, end: "SimulatedLinks") -> "SimulatedLinks":
+    def other_end(self, end: SimulatedLinks) -> SimulatedLinks:
         return self.called if end is self.caller else self.caller
 
     def close(self) -> None:
@@ -110,7 +110,7 @@ class SimulatedLinks:
         store: Store,
         network: Network,
         draw_pause: Callable[[], int],
-        peer: Callable[[NodeId], "SimulatedLinks | None"],
+        peer: Callable[[NodeId], SimulatedLinks | None],
         process: Process,
         schedule_turn: Callable[[], None],
     ) -> None:

@@ -149,7 +149,7 @@ class _Connection:
     """Holds the events of a stream back while the process is paused."""
 
     def __init__(
-        self, process: Process, client: StreamClient, forget: Callable[["_Connection"], object]
+        self, process: Process, client: StreamClient, forget: Callable[[_Connection], object]
     ) -> None:
         self._process = process
         self._client = client

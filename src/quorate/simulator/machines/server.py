@@ -79,7 +79,7 @@ class SimulatedServer:
         scheduler: Scheduler,
         network: Network,
         settings: ServerSettings,
-        servers: Mapping[NodeId, "SimulatedServer"],
+        servers: Mapping[NodeId, SimulatedServer],
         handshakes: bool = False,
     ) -> None:
         self.id = member.id

@@ -172,7 +172,7 @@ class AppliedState(msgspec.Struct, frozen=True):
     digest: bytes
 
     @classmethod
-    def of(cls, node: Node) -> "AppliedState":
+    def of(cls, node: Node) -> AppliedState:
         return cls(node.state.last_applied, node.state.digest())
 
 

@@ -7,15 +7,13 @@ exception and no other task awaits it, the run ends and `Tasks.run` raises that 
 
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from quorate.simulator.machines.scheduler import MAX_AT_ONCE, Scheduler
 from quorate.simulator.violations import LivenessError
 
-T = TypeVar("T")
 
-
-class Future(Generic[T]):
+class Future[T]:
     """A value that is set once. Any number of tasks may await it, before or after it is set."""
 
     __slots__ = ("_callbacks", "_error", "_value", "is_done")
@@ -46,11 +44,11 @@ class Future(Generic[T]):
         else:
             self._callbacks.append(callback)
 
-    def wait(self, task: "Task[Any]") -> None:
+    def wait(self, task: Task[Any]) -> None:
         """Makes the task ready when the value is set."""
         self._callbacks.append(task.make_ready)
 
-    def __await__(self) -> Generator["Future[Any]", None, T]:
+    def __await__(self) -> Generator[Future[Any], None, T]:
         if not self.is_done:
             yield self
         return self.value
@@ -63,12 +61,12 @@ class Future(Generic[T]):
             callback()
 
 
-class Task(Future[T]):
+class Task[T](Future[T]):
     """A coroutine that runs by itself; awaiting it gives its result, or raises its exception."""
 
     __slots__ = ("_coroutine", "_tasks")
 
-    def __init__(self, tasks: "Tasks", coroutine: Coroutine[Any, Any, T]) -> None:
+    def __init__(self, tasks: Tasks, coroutine: Coroutine[Any, Any, T]) -> None:
         super().__init__()
         self._tasks = tasks
         self._coroutine = coroutine
@@ -107,7 +105,7 @@ class _Sleep:
         self._scheduler = scheduler
         self._until = until
 
-    def __await__(self) -> Generator["_Sleep", None, None]:
+    def __await__(self) -> Generator[_Sleep]:
         yield self
 
     def wait(self, task: Task[Any]) -> None:
@@ -127,7 +125,7 @@ class Tasks:
         """The time in microseconds since the start."""
         return self.scheduler.now
 
-    def spawn(self, coroutine: Coroutine[Any, Any, T]) -> Task[T]:
+    def spawn[T](self, coroutine: Coroutine[Any, Any, T]) -> Task[T]:
         """Starts a coroutine as a task, at the end of the ready queue."""
         task = Task(self, coroutine)
         self._alive[task] = None
@@ -142,7 +140,7 @@ class Tasks:
         """Returns an awaitable that sleeps for `duration_us`."""
         return _Sleep(self.scheduler, self.scheduler.now + duration_us)
 
-    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Runs all tasks until the given coroutine finishes.
 
         Raises:
@@ -174,7 +172,7 @@ class Tasks:
         del self._alive[task]
 
 
-class Channel(Generic[T]):
+class Channel[T]:
     """A queue with many producer tasks and one consumer, which waits while the queue is empty."""
 
     def __init__(self) -> None:

@@ -58,7 +58,7 @@ class DrawnTiming:
         draw_sync_time: Callable[[], int],
         turn_us: int,
         slice_us: int,
-        processor: "Processor | None",
+        processor: Processor | None,
         turn_ended: Callable[[], None],
     ) -> None:
         self._driver = driver

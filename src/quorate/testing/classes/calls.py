@@ -166,7 +166,7 @@ class RecordingLink(NodeLink):
             finally:
                 if operation in self._under_way:
                     self._log.end(operation, self._under_way.pop(operation))
-        except (ClerkError, VersionNotInForceError):
+        except ClerkError, VersionNotInForceError:
             await asyncio.sleep(self._draw_pause())
             raise
         await asyncio.sleep(self._draw_pause())

@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 
 from quorate.classes.errors import VersionNotInForceError
 from quorate.classes.host import ClassHost
+from quorate.classes.replicated import Replicated
 from quorate.client.core.errors import CommandError, NotExecutedError, OutcomeUnknownError
-from quorate.embedded.caller import ClassT_co
 from quorate.embedded.handle import AsyncNodeHandle, ClassCalls
 from quorate.embedded.link import NodeLink
 from quorate.node.node import Node
@@ -32,7 +32,7 @@ from quorate.testing.classes.virtual_loop import VirtualLoop
 _MAX_RESTART_PAUSE_S = 0.1
 
 
-class SimulatedNode(AsyncNodeHandle[ClassT_co]):
+class SimulatedNode[ClassT: Replicated](AsyncNodeHandle[ClassT]):
     """The node that is passed to a simulated client.
 
     It offers the calls and events of an `AsyncEmbeddedNode`.

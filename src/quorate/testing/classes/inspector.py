@@ -54,7 +54,7 @@ class _Observed:
 class _InspectedMachine(SteppedMachine, ServedClass):
     """A simulated node's state machine, which passes its steps and queries to the `Inspector`."""
 
-    def __init__(self, inspector: "Inspector", host: ClassHost, node: int) -> None:
+    def __init__(self, inspector: Inspector, host: ClassHost, node: int) -> None:
         super().__init__(host, partial(inspector.run_step, node))
         self._inspector = inspector
 

@@ -101,7 +101,7 @@ class OtherProcesses:
         steps, last = world.inspector.steps, len(world.entries)
         return [step for step in steps if cls in step.classes and step.place.entry <= last]
 
-    def _finish(self, process: "subprocess.Popen[bytes]", requests: bytes) -> list[Outcomes]:
+    def _finish(self, process: subprocess.Popen[bytes], requests: bytes) -> list[Outcomes]:
         output, errors = process.communicate(requests)
         if process.returncode != 0:
             lines = errors.decode(errors="replace").splitlines()[-_MAX_ERROR_LINES:]

@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from itertools import groupby
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from quorate.classes.replicated import Replicated
 from quorate.simulator.cluster import SECOND_US
@@ -25,8 +25,6 @@ from quorate.testing.classes.other_processes import OtherProcesses
 from quorate.testing.classes.steps import ExecutedStep, MistakeError
 from quorate.testing.classes.subject import ProgramRelease, SimulationSubject
 from quorate.testing.classes.world import ClassWorld
-
-ClassT = TypeVar("ClassT", bound=Replicated)
 
 _SEEDS_PER_BATCH = 10
 """The number of seeds that share the two replayer processes, which are slow to start."""
@@ -97,7 +95,7 @@ class Simulation:
         self._command = command or shlex.join([Path(sys.executable).name, *sys.orig_argv[1:]])
         self._pages = None if pages is None else Path(pages)
 
-    def run(  # noqa: PLR0913 - keywords with defaults
+    def run[ClassT: Replicated](  # noqa: PLR0913 - keywords with defaults
         self,
         cls: type[ClassT],
         *,

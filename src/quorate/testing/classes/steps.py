@@ -52,7 +52,7 @@ class SteppedMachine(ClassMachine):
     """A `ClassMachine` that executes each step through the callback `run_step`."""
 
     def __init__(
-        self, host: ClassHost, run_step: Callable[["SteppedMachine", StepInput], bytes | None]
+        self, host: ClassHost, run_step: Callable[[SteppedMachine, StepInput], bytes | None]
     ) -> None:
         super().__init__(host)
         self.place = Place(0, 0)
@@ -106,7 +106,7 @@ class StepOutcome(NamedTuple):
     """The digest of the state afterwards."""
 
     @classmethod
-    def of(cls, machine: ClassMachine, reply: bytes | None) -> "StepOutcome":
+    def of(cls, machine: ClassMachine, reply: bytes | None) -> StepOutcome:
         return cls(hashlib.sha256(reply or b"").digest(), digest_of(machine))
 
 
@@ -114,7 +114,7 @@ def digest_of(machine: ClassMachine) -> bytes:
     """Returns the state's digest, or empty bytes if the state cannot be stored in a snapshot."""
     try:
         return machine.digest()
-    except (UnstorableError, SnapshotRefusedError):
+    except UnstorableError, SnapshotRefusedError:
         return b""
 
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from os import PathLike
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 import uvloop
 
@@ -29,8 +29,6 @@ if TYPE_CHECKING:
 
     from quorate.client.redis_py.blocking import Redis
 
-Arguments = ParamSpec("Arguments")
-Result = TypeVar("Result")
 
 _TAIL_LINES = 20
 
@@ -62,7 +60,7 @@ class TemporaryNode:
         self,
         node: NodeId,
         supervisor: Supervisor,
-        loop: "_LoopThread",
+        loop: _LoopThread,
         client_closers: list[Callable[[], object]],
     ) -> None:
         self.id = node
@@ -84,7 +82,7 @@ class TemporaryNode:
         self._client_closers.append(clerk.close)
         return clerk
 
-    def redis(self, **options: Any) -> "PlainRedis":  # noqa: ANN401 - those of redis-py
+    def redis(self, **options: Any) -> PlainRedis:  # noqa: ANN401 - those of redis-py
         """Returns a plain `redis.Redis` that uses only this node, and is closed for you."""
         from redis import Redis  # noqa: PLC0415 - an optional package
 
@@ -210,7 +208,7 @@ class TemporaryCluster:
                 self._started = None
 
     @property
-    def _running(self) -> "_StartedCluster":
+    def _running(self) -> _StartedCluster:
         if self._started is None:
             raise RuntimeError(
                 "the cluster does not run: use it inside `with TemporaryCluster() as cluster:`"
@@ -250,7 +248,7 @@ class TemporaryCluster:
         self._client_closers.append(clerk.close)
         return clerk
 
-    def redis(self, **options: Any) -> "Redis":  # noqa: ANN401 - those of redis-py
+    def redis(self, **options: Any) -> Redis:  # noqa: ANN401 - those of redis-py
         """Returns a `quorate.Redis` for all nodes, which is closed for you."""
         from quorate import Redis  # noqa: PLC0415 - it needs an optional package
 
@@ -353,7 +351,7 @@ class _LoopThread:
         self._thread = threading.Thread(target=self._loop.run_forever, name="quorate", daemon=True)
         self._thread.start()
 
-    def run(
+    def run[**Arguments, Result](
         self,
         function: Callable[Arguments, Coroutine[Any, Any, Result]],
         *arguments: Arguments.args,
@@ -373,7 +371,7 @@ class _LoopThread:
         finally:
             future.cancel()  # in case of Ctrl-C or a test timeout
 
-    def call(
+    def call[**Arguments, Result](
         self,
         function: Callable[Arguments, Result],
         *arguments: Arguments.args,

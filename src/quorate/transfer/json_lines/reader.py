@@ -58,7 +58,7 @@ _ENCODING_BYTES = 4
 _AROUND_A_LINE = " \t\n\ufeff"  # concatenated files may each have a byte order mark
 
 
-def read_records(stream: ByteStream) -> Generator[Record, None, None]:
+def read_records(stream: ByteStream) -> Generator[Record]:
     """Yields all records, including expired keys. Errors from the stream propagate.
 
     Raises:

@@ -17,7 +17,7 @@ import click
 import msgspec
 
 from quorate.admin.errors import CommandFailure, ExitStatus
-from quorate.cli.up.cluster import LocalCluster, ResultT, poll
+from quorate.cli.up.cluster import LocalCluster, poll
 from quorate.cli.up.cluster_file import LocalClusterError
 from quorate.client.connection.ask import NoAnswerError, ask
 from quorate.client.drivers.notices import silence_notices
@@ -258,7 +258,7 @@ class Demo:
         self._display.print_event(self._loop.time() - self._begun_at, text)
 
 
-async def _wait_for(what: str, check: Callable[[], Awaitable[ResultT | None]]) -> ResultT:
+async def _wait_for[ResultT](what: str, check: Callable[[], Awaitable[ResultT | None]]) -> ResultT:
     try:
         return await poll(check, _TIMEOUT_S)
     except TimeoutError as error:

@@ -5,7 +5,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -21,8 +21,6 @@ from quorate.simulator.workers import run_on_all_cores
 from quorate.verification.swarm.rare_events import RARE_EVENTS
 from quorate.verification.swarm.runs import RunResult, record, shrink, simulate
 from quorate.verification.swarm.world import RunReport, is_client_name
-
-Task = TypeVar("Task")
 
 _MAX_OPERATIONS = 500
 """The limit on `--operations`. The slowest clusters must do this many in their healing time."""
@@ -174,7 +172,7 @@ def _shrink(failed: Sequence[RunResult]) -> list[RunResult]:
     return [smallest[result.options] for result in some]
 
 
-def _on_cores(
+def _on_cores[Task](
     tasks: Sequence[Task], work: Callable[[Task], RunResult]
 ) -> Iterator[tuple[Task, RunResult]]:
     """Runs `work` for each item on all cores, or in this process if there is only one item."""

@@ -347,7 +347,7 @@ class RedisClient:
             status = CallStatus.ACKNOWLEDGED
         except redis.exceptions.ResponseError as error:
             status = self._status_of(call, str(error))
-        except (redis.exceptions.ConnectionError, redis.exceptions.TimeoutError):
+        except redis.exceptions.ConnectionError, redis.exceptions.TimeoutError:
             pass
         if call.kind is Kind.PUT:
             result = None
@@ -436,7 +436,7 @@ class TransactingClient:
                 self._note(None)
                 if not str(error).startswith("UNKNOWN"):
                     self.unexpected_errors.append(f"{self.name}: {error}")
-        except (redis.exceptions.ConnectionError, redis.exceptions.TimeoutError):
+        except redis.exceptions.ConnectionError, redis.exceptions.TimeoutError:
             self._note(None)
             return False
         return True

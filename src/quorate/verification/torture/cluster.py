@@ -63,7 +63,7 @@ class ProcessUsage(msgspec.Struct, frozen=True):
         try:
             status = (process / "status").read_text()
             files = len(list((process / "fd").iterdir()))
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return None
         memory = [line.split()[1] for line in status.splitlines() if line.startswith("VmHWM:")]
         return cls(node, int(memory[0]) * 1024, files) if memory else None

@@ -37,7 +37,7 @@ class Latency(msgspec.Struct, frozen=True):
     longest: float
 
     @classmethod
-    def of(cls, durations_us: Sequence[int]) -> "Latency":
+    def of(cls, durations_us: Sequence[int]) -> Latency:
         ordered = sorted(durations_us) or [0]
 
         def percentile(part: float) -> float:

@@ -8,7 +8,7 @@ import asyncio
 import math
 import random
 from collections.abc import Awaitable, Callable
-from typing import Self, TypeVar
+from typing import Self
 
 from quorate.checker.transactions import NotSerializableError
 from quorate.cli.up.cluster import poll
@@ -25,8 +25,6 @@ from quorate.verification.torture.faults import (
 )
 from quorate.verification.torture.history import FinalRead, HistoryRecorder, check_histories
 from quorate.verification.torture.report import TortureResult, TortureSettings, compute_statistics
-
-T = TypeVar("T")
 
 SERVICE_TIMEOUT_S = 15.0
 """After recovery, every client must get a write acknowledged within this time."""
@@ -149,7 +147,7 @@ class TortureRunner:
             self._errors.append(f"the transactions are not strictly serializable: {error}")
             return 0
 
-    async def _record_failure(self, work: Awaitable[T], default: T) -> T:
+    async def _record_failure[T](self, work: Awaitable[T], default: T) -> T:
         """Awaits `work`. If the cluster fails, records the error and returns `default`."""
         try:
             return await work

@@ -11,7 +11,6 @@ import inspect
 import math
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 from quorate.client.clerk.feeds.mirrors import DEFAULT_MAX_AGE_S, AsyncMirror, Mirror, load_mirror
 from quorate.client.clerk.feeds.readers import (
@@ -31,7 +30,6 @@ from quorate.client.core.feeds.consumer import Consumer
 from quorate.client.core.feeds.listing import Listing, list_values
 from quorate.client.core.feeds.reader import open_reader
 
-Result = TypeVar("Result")
 Handler = Callable[[Transaction, Change], object]
 AsyncHandler = Callable[[AsyncTransaction, Change], Awaitable[object]]
 
@@ -41,7 +39,7 @@ class FeedMethods:
 
     _waiting: BlockingWaits
 
-    def transaction(
+    def transaction[Result](
         self, change: Callable[[Transaction], Result], *, timeout: float | None = None
     ) -> Result:
         raise NotImplementedError
@@ -123,7 +121,7 @@ class AsyncFeedMethods:
 
     _waiting: AsyncWaits
 
-    async def transaction(
+    async def transaction[Result](
         self,
         change: Callable[[AsyncTransaction], Awaitable[Result]],
         *,

@@ -11,9 +11,9 @@ import math
 import os
 import threading
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
-from typing import Generic, Self
+from typing import Self
 
-from quorate.client.clerk.feeds.readers import AsyncRunner, BlockingRunner, Runner, countdown
+from quorate.client.clerk.feeds.readers import AsyncRunner, BlockingRunner, countdown
 from quorate.client.core.clerk.arguments import encode, encode_float
 from quorate.client.core.clerk.operations import Plan
 from quorate.client.core.errors import (
@@ -58,7 +58,7 @@ def load_mirror(prefix: bytes, max_age: float) -> Plan[MirrorState]:
     return state
 
 
-class _BaseMirror(Mapping[bytes, bytes], Generic[Runner]):
+class _BaseMirror[Runner: (BlockingRunner, AsyncRunner)](Mapping[bytes, bytes]):
     def __init__(self, runner: Runner, state: MirrorState, max_age: float) -> None:
         self._runner: Runner = runner
         self._state = state

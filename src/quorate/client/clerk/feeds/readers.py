@@ -8,7 +8,7 @@ Clerk's other calls, and closing the reader interrupts whatever it is waiting fo
 import math
 from collections import deque
 from collections.abc import Callable
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from quorate.client.clerk.waiting import AsyncWaits, BlockingWaits, CancelScope
 from quorate.client.core.clerk.arguments import encode_wait
@@ -21,11 +21,8 @@ from quorate.client.drivers.asynchronous import await_plan
 from quorate.client.drivers.blocking import run_plan
 from quorate.runtime.clock import monotonic_us
 
-Result = TypeVar("Result")
-Driver = TypeVar("Driver", BlockingWaits, AsyncWaits)
 
-
-class _Runner(Generic[Driver]):
+class _Runner[Driver: (BlockingWaits, AsyncWaits)]:
     def __init__(self, driver: Driver, timeout: float | None) -> None:
         self._driver: Driver = driver
         self._timeout = timeout
@@ -45,12 +42,12 @@ class _Runner(Generic[Driver]):
 
 
 class BlockingRunner(_Runner[BlockingWaits]):
-    def run(self, plan: Plan[Result]) -> Result:
+    def run[Result](self, plan: Plan[Result]) -> Result:
         return run_plan(plan, lambda each: self._driver.execute(each, self._timeout, self._scope))
 
 
 class AsyncRunner(_Runner[AsyncWaits]):
-    async def run(self, plan: Plan[Result]) -> Result:
+    async def run[Result](self, plan: Plan[Result]) -> Result:
         return await await_plan(
             plan, lambda each: self._driver.execute(each, self._timeout, self._scope)
         )
@@ -63,10 +60,7 @@ def countdown(wait: float) -> Callable[[], float]:
     return lambda: wait if (left := seconds_until(deadline, monotonic_us())) is None else left
 
 
-Runner = TypeVar("Runner", BlockingRunner, AsyncRunner)
-
-
-class _BaseChanges(Generic[Runner]):
+class _BaseChanges[Runner: (BlockingRunner, AsyncRunner)]:
     def __init__(self, runner: Runner, reader: FeedReader, wait: float) -> None:
         countdown(wait)  # validates the argument
         self._runner: Runner = runner

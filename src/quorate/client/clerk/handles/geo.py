@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from quorate.client.clerk.handles.handle import Handle
 from quorate.client.clerk.handles.methods import ReadMethod, WriteMethod
-from quorate.client.clerk.handles.modes import Mode_co
+from quorate.client.clerk.handles.modes import Mode
 from quorate.client.core.clerk.arguments import encode, encode_all, encode_count, encode_float
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.replies import (
@@ -36,7 +36,7 @@ class Nearby(NamedTuple):
     position: Coordinates
 
 
-class PlacesHandle(Handle[Mode_co]):
+class PlacesHandle[ModeT: Mode](Handle[ModeT]):
     """A geospatial index, stored as a sorted set. Positions are accurate to about a metre."""
 
     _type_name = b"zset"

@@ -1,25 +1,22 @@
 """The base class of all collection handles, with helpers that build their operations."""
 
 from collections.abc import Mapping, Sequence
-from typing import ClassVar, Generic, TypeAlias, TypeVar
+from typing import ClassVar, Final
 
 import msgspec
 
-from quorate.client.clerk.handles.modes import Mode_co
+from quorate.client.clerk.handles.modes import Mode
 from quorate.client.core.clerk.arguments import encode
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.replies import Convert, after_key, each, optional
 
-Result = TypeVar("Result")
-Value = TypeVar("Value")
-
-ByName: TypeAlias = Mapping[str, Value] | Mapping[bytes, Value] | Mapping[bytes | str, Value]
+type ByName[Value] = Mapping[str, Value] | Mapping[bytes, Value] | Mapping[bytes | str, Value]
 """A mapping with str or bytes keys. This is a union because type checkers do not accept a
 `dict[str, ...]` as a `Mapping[bytes | str, ...]`.
 """
 
 
-class Handle(Generic[Mode_co]):
+class Handle[ModeT: Mode]:
     """A reference to a collection in the cluster. The handle holds none of the data.
 
     A missing key counts as an empty collection.
@@ -31,14 +28,14 @@ class Handle(Generic[Mode_co]):
 
     _type_name: ClassVar[bytes]
 
-    def __init__(self, key: bytes | str, mode: Mode_co) -> None:
+    def __init__(self, key: bytes | str, mode: ModeT) -> None:
         self.key = encode("key", key)
-        self.mode = mode
+        self.mode: Final = mode
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.key!r}>"
 
-    def _command(
+    def _command[Result](
         self,
         convert: Convert[Result],
         name: bytes,
@@ -49,7 +46,7 @@ class Handle(Generic[Mode_co]):
         keys = (self.key, *[encode("key", other) for other in others])
         return Operation((name, *keys, *arguments), False, convert, keys, self._type_name)
 
-    def _waiting(
+    def _waiting[Result](
         self,
         convert: Convert[Result],
         name: bytes,
@@ -60,7 +57,7 @@ class Handle(Generic[Mode_co]):
         operation = self._command(convert, name, *arguments, others=others)
         return msgspec.structs.replace(operation, waits=True)
 
-    def _pop_waiting(
+    def _pop_waiting[Result](
         self, convert_item: Convert[Result], name: bytes, timeout: bytes, end: bytes, count: bytes
     ) -> Operation[list[Result]]:
         """Builds a `BLMPOP` or `BZMPOP` operation."""

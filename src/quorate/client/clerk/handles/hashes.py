@@ -2,7 +2,7 @@
 
 from quorate.client.clerk.handles.handle import ByName, Handle
 from quorate.client.clerk.handles.methods import ReadMethod, ScanMethod, WriteMethod
-from quorate.client.clerk.handles.modes import Mode_co
+from quorate.client.clerk.handles.modes import Mode
 from quorate.client.core.clerk.arguments import (
     encode,
     encode_all,
@@ -24,7 +24,7 @@ from quorate.client.core.clerk.replies import (
 )
 
 
-class HashHandle(Handle[Mode_co]):
+class HashHandle[ModeT: Mode](Handle[ModeT]):
     """A hash, which maps field names to values. Each field can have its own expiry."""
 
     _type_name = b"hash"

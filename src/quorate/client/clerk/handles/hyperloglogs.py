@@ -2,13 +2,13 @@
 
 from quorate.client.clerk.handles.handle import Handle
 from quorate.client.clerk.handles.methods import ReadMethod, WriteMethod
-from quorate.client.clerk.handles.modes import Mode_co
+from quorate.client.clerk.handles.modes import Mode
 from quorate.client.core.clerk.arguments import encode_all
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.clerk.replies import check_ok, integer, is_positive
 
 
-class DistinctHandle(Handle[Mode_co]):
+class DistinctHandle[ModeT: Mode](Handle[ModeT]):
     """Counts distinct values in 12 KiB, with a standard error of 0.81% (HyperLogLog)."""
 
     _type_name = b"string"

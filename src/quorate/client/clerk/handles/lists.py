@@ -2,7 +2,7 @@
 
 from quorate.client.clerk.handles.handle import Handle
 from quorate.client.clerk.handles.methods import ReadMethod, WriteMethod
-from quorate.client.clerk.handles.modes import Mode_co
+from quorate.client.clerk.handles.modes import Mode
 from quorate.client.core.clerk.arguments import (
     encode,
     encode_all,
@@ -25,7 +25,7 @@ from quorate.client.core.clerk.replies import (
 from quorate.wire.resp_client import ReceivedReply
 
 
-class ListHandle(Handle[Mode_co]):
+class ListHandle[ModeT: Mode](Handle[ModeT]):
     """A list of values. Indices and slices work as in Python."""
 
     _type_name = b"list"

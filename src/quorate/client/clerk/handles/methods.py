@@ -8,7 +8,7 @@ each mode. The arguments keep their names and types.
 import functools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from types import MethodType
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, overload
 
 import msgspec
 
@@ -23,11 +23,8 @@ from quorate.client.clerk.handles.modes import (
 from quorate.client.core.clerk.operations import Operation, ScanPage
 from quorate.client.core.clerk.pending import Pending
 
-Arguments = ParamSpec("Arguments")
-Result = TypeVar("Result")
 
-
-class _Method(Generic[Arguments, Result]):
+class _Method[**Arguments, Result]:
     def __init__(self, build: Callable[Concatenate[Any, Arguments], Operation[Result]]) -> None:
         @functools.wraps(build)
         def call(
@@ -44,7 +41,7 @@ class _Method(Generic[Arguments, Result]):
         raise NotImplementedError
 
 
-class ReadMethod(_Method[Arguments, Result]):
+class ReadMethod[**Arguments, Result](_Method[Arguments, Result]):
     """A method that changes nothing."""
 
     @overload
@@ -62,7 +59,7 @@ class ReadMethod(_Method[Arguments, Result]):
         return mode.read(operation)
 
 
-class WriteMethod(_Method[Arguments, Result]):
+class WriteMethod[**Arguments, Result](_Method[Arguments, Result]):
     """A method that is executed at most once."""
 
     @overload
@@ -82,7 +79,7 @@ class WriteMethod(_Method[Arguments, Result]):
         return mode.write(msgspec.structs.replace(operation, is_write=True))
 
 
-class ScanMethod(_Method[Arguments, ScanPage[Result]]):
+class ScanMethod[**Arguments, Result](_Method[Arguments, ScanPage[Result]]):
     """A method that yields the items of several reads."""
 
     @overload

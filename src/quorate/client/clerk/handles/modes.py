@@ -4,25 +4,23 @@ A mode is either blocking or async, and works either directly on a Clerk or insi
 """
 
 from collections.abc import AsyncIterator, Awaitable, Iterator
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from quorate.client.core.clerk.operations import Operation, ScanPage
 from quorate.client.core.clerk.pending import Pending
 from quorate.client.core.clerk.transactions import TransactionRun, read_types
 
-Result = TypeVar("Result")
-
 
 class Execute(Protocol):
     """Executes an operation through a `Clerk`, with a timeout that is already set."""
 
-    def __call__(self, operation: Operation[Result], /) -> Result: ...
+    def __call__[Result](self, operation: Operation[Result], /) -> Result: ...
 
 
 class AsyncExecute(Protocol):
     """Executes an operation through an `AsyncClerk`, with a timeout that is already set."""
 
-    def __call__(self, operation: Operation[Result], /) -> Awaitable[Result]: ...
+    def __call__[Result](self, operation: Operation[Result], /) -> Awaitable[Result]: ...
 
 
 class BlockingReads:
@@ -31,10 +29,10 @@ class BlockingReads:
     def __init__(self, execute: Execute) -> None:
         self._execute = execute
 
-    def read(self, operation: Operation[Result]) -> Result:
+    def read[Result](self, operation: Operation[Result]) -> Result:
         return self._execute(operation)
 
-    def scan(self, step: Operation[ScanPage[Result]] | None) -> Iterator[Result]:
+    def scan[Result](self, step: Operation[ScanPage[Result]] | None) -> Iterator[Result]:
         while step is not None:
             found = self.read(step)
             yield from found.items
@@ -47,10 +45,10 @@ class AsyncReads:
     def __init__(self, execute: AsyncExecute) -> None:
         self._execute = execute
 
-    async def read(self, operation: Operation[Result]) -> Result:
+    async def read[Result](self, operation: Operation[Result]) -> Result:
         return await self._execute(operation)
 
-    async def scan(self, step: Operation[ScanPage[Result]] | None) -> AsyncIterator[Result]:
+    async def scan[Result](self, step: Operation[ScanPage[Result]] | None) -> AsyncIterator[Result]:
         while step is not None:
             found = await self.read(step)
             for item in found.items:
@@ -61,14 +59,14 @@ class AsyncReads:
 class Blocking(BlockingReads):
     """The mode of a `Clerk`: methods return their results."""
 
-    def write(self, operation: Operation[Result]) -> Result:
+    def write[Result](self, operation: Operation[Result]) -> Result:
         return self._execute(operation)
 
 
 class Async(AsyncReads):
     """The mode of an `AsyncClerk`: methods are awaited."""
 
-    async def write(self, operation: Operation[Result]) -> Result:
+    async def write[Result](self, operation: Operation[Result]) -> Result:
         return await self._execute(operation)
 
 
@@ -79,12 +77,12 @@ class InTransaction(BlockingReads):
         super().__init__(execute)
         self._run = run
 
-    def read(self, operation: Operation[Result]) -> Result:
+    def read[Result](self, operation: Operation[Result]) -> Result:
         if keys := self._run.keys_to_watch(operation):
             self._run.watch(self._execute(read_types(keys)))
         return self._execute(operation)
 
-    def write(self, operation: Operation[Result]) -> Pending[Result]:
+    def write[Result](self, operation: Operation[Result]) -> Pending[Result]:
         return self._run.change(operation)
 
 
@@ -95,14 +93,13 @@ class InAsyncTransaction(AsyncReads):
         super().__init__(execute)
         self._run = run
 
-    async def read(self, operation: Operation[Result]) -> Result:
+    async def read[Result](self, operation: Operation[Result]) -> Result:
         if keys := self._run.keys_to_watch(operation):
             self._run.watch(await self._execute(read_types(keys)))
         return await self._execute(operation)
 
-    def write(self, operation: Operation[Result]) -> Pending[Result]:
+    def write[Result](self, operation: Operation[Result]) -> Pending[Result]:
         return self._run.change(operation)
 
 
 Mode = Blocking | Async | InTransaction | InAsyncTransaction
-Mode_co = TypeVar("Mode_co", bound=Mode, covariant=True)

@@ -2,14 +2,14 @@
 
 from quorate.client.clerk.handles.handle import Handle
 from quorate.client.clerk.handles.methods import ReadMethod, ScanMethod, WriteMethod
-from quorate.client.clerk.handles.modes import Mode_co
+from quorate.client.clerk.handles.modes import Mode
 from quorate.client.core.clerk.arguments import encode, encode_all, encode_count
 from quorate.client.core.clerk.operations import Operation, ScanPage, in_pages
 from quorate.client.core.clerk.replies import integer, is_positive, strings, value_or_none
 from quorate.wire.resp_client import ReceivedReply
 
 
-class SetHandle(Handle[Mode_co]):
+class SetHandle[ModeT: Mode](Handle[ModeT]):
     """An unordered set of distinct members."""
 
     _type_name = b"set"

@@ -5,7 +5,7 @@ from typing import Literal, NamedTuple
 
 from quorate.client.clerk.handles.handle import ByName, Handle
 from quorate.client.clerk.handles.methods import ReadMethod, ScanMethod, WriteMethod
-from quorate.client.clerk.handles.modes import Mode_co
+from quorate.client.clerk.handles.modes import Mode
 from quorate.client.core.clerk.arguments import (
     encode,
     encode_all,
@@ -37,7 +37,7 @@ class Scored(NamedTuple):
     score: float
 
 
-class SortedSetHandle(Handle[Mode_co]):
+class SortedSetHandle[ModeT: Mode](Handle[ModeT]):
     """A set ordered by score, lowest first. Members with equal scores are ordered bytewise."""
 
     _type_name = b"zset"

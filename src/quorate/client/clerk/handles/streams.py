@@ -1,10 +1,10 @@
 """The handle that `Clerk.stream` returns, with the methods on a stream and its groups."""
 
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from quorate.client.clerk.handles.handle import ByName, Handle
 from quorate.client.clerk.handles.methods import ReadMethod, WriteMethod
-from quorate.client.clerk.handles.modes import Mode_co
+from quorate.client.clerk.handles.modes import Mode
 from quorate.client.core.clerk.arguments import (
     encode,
     encode_all,
@@ -24,8 +24,6 @@ from quorate.client.core.clerk.replies import (
     string,
 )
 from quorate.wire.resp_client import ReceivedReply
-
-Result = TypeVar("Result")
 
 
 class StreamItem(NamedTuple):
@@ -58,7 +56,7 @@ class ClaimedItems(NamedTuple):
     removed: list[bytes]
 
 
-class StreamHandle(Handle[Mode_co]):
+class StreamHandle[ModeT: Mode](Handle[ModeT]):
     """A stream of entries ordered by id. An id looks like `b"1700000000000-0"`."""
 
     _type_name = b"stream"
@@ -192,7 +190,7 @@ class StreamHandle(Handle[Mode_co]):
         bounds = encode("start", start), b"+", encode_count("limit", limit)
         return self._command(each(_pending), b"XPENDING", encode("group", group), *bounds)
 
-    def _on_group(
+    def _on_group[Result](
         self, convert: Convert[Result], subcommand: bytes, group: bytes | str, *arguments: bytes
     ) -> Operation[Result]:
         words = (b"XGROUP", subcommand, self.key, encode("group", group), *arguments)

@@ -23,7 +23,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
 from traceback import walk_stack
 from types import FrameType
-from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, overload
 
 from quorate.client.clerk.locks.held import AsyncHeldLock, BaseHeldLock, HeldLock
 from quorate.client.clerk.locks.keepers import AsyncKeeper, KeeperThread
@@ -31,9 +31,6 @@ from quorate.client.core.coordination.contender import LockTerms
 from quorate.client.core.coordination.keeper import cancelled_error
 from quorate.client.core.engine.deadlines import deadline_after
 from quorate.client.core.errors import LockLostError, LockTimeoutError
-
-Held = TypeVar("Held", bound=BaseHeldLock)
-Keeper = TypeVar("Keeper", bound=KeeperThread | AsyncKeeper)
 
 
 class _Owner(NamedTuple):
@@ -44,7 +41,7 @@ class _Owner(NamedTuple):
     scope: object
     """The innermost running generator, or else the `runner`."""
 
-    def own(self, owners: "dict[Held, _Owner]") -> list[Held]:
+    def own[Held: BaseHeldLock](self, owners: dict[Held, _Owner]) -> list[Held]:
         """Returns the locks of this scope, or else those of this runner, newest first."""
         locks = list(reversed(owners))
         in_scope = [held for held in locks if owners[held].scope == self.scope]
@@ -87,7 +84,7 @@ class _ExitPerBlock:
         return partial(self._method.__get__(lock, kind), block=block)
 
 
-class _BaseLock(Generic[Held, Keeper]):
+class _BaseLock[Held: BaseHeldLock, Keeper: KeeperThread | AsyncKeeper]:
     """The base of both locks. It needs no mutex, because each change is one container operation."""
 
     def __init__(self, terms: LockTerms, timeout: float | None, keeper: Keeper) -> None:

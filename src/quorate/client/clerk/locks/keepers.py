@@ -101,7 +101,7 @@ class KeeperThread:
         if (running := self._running.get(os.getpid())) is not None:
             running.close()
 
-    def _post(self, action: Callable[["_KeeperCore", int], object]) -> None:
+    def _post(self, action: Callable[[_KeeperCore, int], object]) -> None:
         if (running := self._running.get(os.getpid())) is not None:
             running.post(action)
 
@@ -123,7 +123,7 @@ class _RunningKeeper:
         # handlers that the application registered earlier.
         self._at_exit = weakref.finalize(self, self.close)
 
-    def post(self, action: Callable[["_KeeperCore", int], object]) -> None:
+    def post(self, action: Callable[[_KeeperCore, int], object]) -> None:
         if os.getpid() == self._process and not self._core.is_closed and not sys.is_finalizing():
             self._driver.post_to_reader(action)
 
@@ -174,7 +174,7 @@ class AsyncKeeper:
         await self._driver.close()
 
 
-def _next_core(route: Route, by_process: dict[int, "_KeeperCore"]) -> "_KeeperCore":
+def _next_core(route: Route, by_process: dict[int, _KeeperCore]) -> _KeeperCore:
     """Returns a new core. If Ctrl-C interrupted the previous core, ends its waits and leases."""
     if (interrupted := by_process.pop(os.getpid(), None)) is not None:
         interrupted.close(monotonic_us())

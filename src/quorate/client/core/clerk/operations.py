@@ -7,7 +7,7 @@ executes the operation. The operations of transactions are in `transactions`.
 
 import re
 from collections.abc import Callable, Generator, Iterable
-from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -32,8 +32,6 @@ from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReceivedReply
 from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 
-Result = TypeVar("Result")
-
 _SCANNED_KEYS = b"1000"
 """The maximum number of keys that a node examines in one scan request."""
 _find_special_characters = re.compile(rb"[*?\[\]\\]")
@@ -50,7 +48,7 @@ class TransactionBasis(msgspec.Struct):
     generation: int | None = None
 
 
-class Operation(msgspec.Struct, Generic[Result], frozen=True):
+class Operation[Result](msgspec.Struct, frozen=True):
     """One command for the nodes.
 
     Attributes:
@@ -78,7 +76,7 @@ class Operation(msgspec.Struct, Generic[Result], frozen=True):
     keeps_lease: bool = False
 
 
-Plan: TypeAlias = Generator[Operation[Any], Any, Result]
+type Plan[Result] = Generator[Operation[Any], Any, Result]
 """A generator that yields operations, and receives the result or `ClerkError` of each."""
 
 
@@ -157,7 +155,7 @@ def publish(channel: bytes | str, data: bytes | str) -> Operation[int]:
 # --------------------------------------------------------------------- scans
 
 
-class ScanPage(NamedTuple, Generic[Result]):
+class ScanPage[Result](NamedTuple):
     """One page of the keys or members that a scan finds.
 
     Attributes:
@@ -166,7 +164,7 @@ class ScanPage(NamedTuple, Generic[Result]):
     """
 
     items: list[Result]
-    following: "Operation[ScanPage[Result]] | None"
+    following: Operation[ScanPage[Result]] | None
 
 
 def scan(prefix: bytes | str) -> Operation[ScanPage[bytes]]:
@@ -174,7 +172,9 @@ def scan(prefix: bytes | str) -> Operation[ScanPage[bytes]]:
     return in_pages(Operation((b"SCAN",), False, strings), prefix)
 
 
-def in_pages(command: Operation[list[Result]], prefix: bytes | str) -> Operation[ScanPage[Result]]:
+def in_pages[Result](
+    command: Operation[list[Result]], prefix: bytes | str
+) -> Operation[ScanPage[Result]]:
     """Returns the operation that fetches the first page of a scan.
 
     Args:
@@ -214,7 +214,7 @@ def _is_ok(reply: ReceivedReply) -> bool:
     return True
 
 
-ScriptResult: TypeAlias = "bytes | int | list[ScriptResult] | None"
+type ScriptResult = bytes | int | list[ScriptResult] | None
 
 
 def run_script(

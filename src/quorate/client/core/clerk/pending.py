@@ -1,8 +1,6 @@
 """`Pending`, a placeholder for a write's result until its transaction has committed."""
 
-from typing import Generic, NoReturn, TypeVar
-
-Result = TypeVar("Result")
+from typing import NoReturn
 
 _TOO_EARLY = (
     "this write has not been executed: its `result` is known once its transaction has succeeded. "
@@ -10,7 +8,7 @@ _TOO_EARLY = (
 )
 
 
-class Pending(Generic[Result]):
+class Pending[Result]:
     """The future result of a write to a collection in a transaction.
 
     Args:

@@ -4,12 +4,10 @@ Each converter raises `UnexpectedReplyError` if a reply does not have the expect
 """
 
 from collections.abc import Callable
-from typing import TypeAlias, TypeVar
 
 from quorate.wire.resp_client import ReceivedReply
 
-Result = TypeVar("Result")
-Convert: TypeAlias = Callable[[ReceivedReply], Result]
+type Convert[Result] = Callable[[ReceivedReply], Result]
 
 
 class UnexpectedReplyError(Exception):
@@ -72,17 +70,17 @@ def pairs(reply: ReceivedReply) -> list[tuple[bytes, bytes]]:
     return list(zip(items[::2], items[1::2], strict=True))
 
 
-def optional(convert: Convert[Result]) -> Convert[Result | None]:
+def optional[Result](convert: Convert[Result]) -> Convert[Result | None]:
     """Wraps a converter so that it also accepts nil, and returns None for it."""
     return lambda reply: None if reply is None else convert(reply)
 
 
-def each(convert: Convert[Result]) -> Convert[list[Result]]:
+def each[Result](convert: Convert[Result]) -> Convert[list[Result]]:
     """Returns a function that converts the items of an array."""
     return lambda reply: [convert(item) for item in array(reply)]
 
 
-def after_key(convert: Convert[Result]) -> Convert[Result]:
+def after_key[Result](convert: Convert[Result]) -> Convert[Result]:
     """Returns a function that converts what follows the key in the reply of a blocking pop."""
 
     def convert_rest(reply: ReceivedReply) -> Result:
@@ -96,7 +94,7 @@ def after_key(convert: Convert[Result]) -> Convert[Result]:
     return convert_rest
 
 
-def single(convert: Convert[Result]) -> Convert[Result]:
+def single[Result](convert: Convert[Result]) -> Convert[Result]:
     """Returns a function that converts the only item of an array."""
 
     def convert_item(reply: ReceivedReply) -> Result:

@@ -17,7 +17,7 @@ transaction that adds to a busy queue would hardly ever succeed.
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -29,8 +29,6 @@ from quorate.client.core.errors import ClerkError, CommandError, PartlyExecutedE
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReceivedReply
 from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
-
-Result = TypeVar("Result")
 
 _MISSING = b"none"  # the type name of a missing key
 
@@ -141,7 +139,7 @@ class TransactionRun:
         for key in types.names:
             self._watched.setdefault(key, types)
 
-    def change(self, operation: Operation[Result]) -> Pending[Result]:
+    def change[Result](self, operation: Operation[Result]) -> Pending[Result]:
         """Adds a write to collections.
 
         Raises:

@@ -6,7 +6,7 @@ This module translates between the Clerk's types and those of `core.pipelines`.
 """
 
 from collections.abc import Iterable
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from quorate.client.core.clerk.arguments import encode
 from quorate.client.core.clerk.operations import Operation
@@ -16,8 +16,6 @@ from quorate.client.core.errors import OutcomeUnknownError, error_of
 from quorate.client.core.pipelines.requests import Words
 from quorate.client.core.pipelines.subscriber import MessageGap
 from quorate.protocol.replies import ErrorReply
-
-Result = TypeVar("Result")
 
 FIND_CLUSTER = Operation(LEADER_QUERY.arguments(), False, lambda _: None)
 """An initial call that makes `ClerkCore` discover the cluster and its members."""
@@ -37,7 +35,7 @@ class ChannelMessage(NamedTuple):
     pattern: bytes | None = None
 
 
-def result_of(operation: Operation[Result], reply: Any) -> Result:
+def result_of[Result](operation: Operation[Result], reply: Any) -> Result:
     """Returns the result of a waiting call, or raises its error."""
     if isinstance(reply, ErrorReply):
         raise error_of(reply)

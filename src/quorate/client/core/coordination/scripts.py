@@ -5,7 +5,7 @@ import hashlib
 from collections.abc import Callable
 from functools import partial
 from importlib import resources
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from quorate.client.core.clerk.operations import Operation, script_command, script_reply
 from quorate.client.core.clerk.replies import UnexpectedReplyError, integer, value_or_none
@@ -19,8 +19,6 @@ from quorate.client.core.errors import (
 )
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReceivedReply
-
-Result = TypeVar("Result")
 
 LOCK_SCRIPT = resources.files(__package__).joinpath("lock.lua").read_bytes()
 LEADER_SCRIPT = resources.files(__package__).joinpath("leader.lua").read_bytes()
@@ -125,7 +123,7 @@ def requirement(contender: Contender) -> Operation[ClerkError | None]:
     return Operation((b"HGET", key, contender.id), False, error_unless_held, (key,), b"hash")
 
 
-def _operation(
+def _operation[Result](
     terms: LockTerms,
     call: list[bytes],
     convert: Callable[[ReceivedReply], Result],
@@ -136,7 +134,7 @@ def _operation(
     return Operation(script_command(call), True, result_of, is_script=True, keeps_lease=keeps_lease)
 
 
-def _result(
+def _result[Result](
     terms: LockTerms, convert: Callable[[ReceivedReply], Result], replies: ReceivedReply
 ) -> Result:
     reply = script_reply(replies)

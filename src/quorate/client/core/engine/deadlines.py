@@ -2,12 +2,12 @@
 
 import heapq
 import math
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 NEVER: Final = 2**61
 """A time in microseconds that is later than any deadline."""
 
-Seconds: TypeAlias = Any
+type Seconds = Any
 """An application's timeout: any number, or None. Compiled, `float` would reject a `Decimal`."""
 
 

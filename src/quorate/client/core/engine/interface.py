@@ -7,7 +7,7 @@ core. The driver reports events, each with `now` (microseconds of a monotonic cl
 """
 
 from collections.abc import Callable
-from typing import Any, NewType, Protocol, TypeVar
+from typing import Any, NewType, Protocol
 
 import msgspec
 
@@ -126,10 +126,7 @@ class DriverCall(msgspec.Struct, eq=False):
     outcome: CallOutcome | None = None
 
 
-Core_co = TypeVar("Core_co", bound=Core, covariant=True)
-
-
-class CoreDriver(Protocol[Core_co]):
+class CoreDriver[CoreT: Core](Protocol):
     """A driver's non-blocking methods. They take effect in order, but not always immediately."""
 
     def submit(self, call: DriverCall) -> None: ...
@@ -137,5 +134,5 @@ class CoreDriver(Protocol[Core_co]):
     def abandon(self, call: DriverCall) -> None:
         """Reports that the call's result will not be used, whether or not it has arrived."""
 
-    def post(self, action: Callable[[Core_co, int], object]) -> None:
+    def post(self, action: Callable[[CoreT, int], object]) -> None:
         """Schedules a call of `action` with the core and the current time."""

@@ -164,11 +164,11 @@ class Profile(NamedTuple):
     def __repr__(self) -> str:
         return f"Profile(database={self.database}, protocol={self.protocol})"  # no password
 
-    def with_database(self, database: int) -> "Profile":
+    def with_database(self, database: int) -> Profile:
         """Returns the profile after a successful `SELECT`."""
         return Profile(self.login, database, self.protocol, self.name, self.library)
 
-    def with_login(self, login: Arguments, *, may_select: bool = True) -> "Profile":
+    def with_login(self, login: Arguments, *, may_select: bool = True) -> Profile:
         """Returns the profile after a successful `AUTH`, which keeps the selected database."""
         earlier = () if may_select else self.selecting_login or self.login or _DEFAULT_LOGIN
         return Profile(login, self.database, self.protocol, self.name, self.library, earlier)

@@ -64,7 +64,7 @@ class _Probe:
     The object outlives its connection, because step 3 needs the answers.
     """
 
-    def __init__(self, number: int, timer: "ReplyTimer", answer_due_at: int) -> None:
+    def __init__(self, number: int, timer: ReplyTimer, answer_due_at: int) -> None:
         self.number = number
         self.timer = timer
         """The timer of the silent connection."""

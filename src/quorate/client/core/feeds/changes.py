@@ -20,7 +20,7 @@ class Position(NamedTuple):
     counter: int
 
     @classmethod
-    def parse(cls, text: str | bytes) -> "Position":
+    def parse(cls, text: str | bytes) -> Position:
         """Parses the result of `str(position)`. Raises `ValueError` for any other text."""
         found = _POSITION.fullmatch(text.decode("latin-1") if isinstance(text, bytes) else text)
         if found is None:

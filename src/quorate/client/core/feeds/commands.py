@@ -150,7 +150,7 @@ def _entry(reply: ReceivedReply) -> FeedEntry:
                 event, type_name = fields[b"event"].decode(), fields[b"type"].decode()
                 key = None if event in _WITHOUT_KEY else fields[b"key"]
                 database, index = int(fields[b"db"]), int(fields[b"index"])
-            except (KeyError, ValueError):
+            except KeyError, ValueError:
                 raise UnexpectedReplyError("expected the fields of a change") from None
             value = fields.get(b"value")
             return FeedEntry(

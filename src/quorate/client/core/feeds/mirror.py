@@ -57,7 +57,7 @@ class MirrorState:
         if self._reader is not None:
             try:
                 return MirrorUpdate(now, None, (yield from self._reader.read(wait_s)), self._reader)
-            except (PositionTooOldError, NoSuchFeedError):
+            except PositionTooOldError, NoSuchFeedError:
                 self._reader = None
         values, reader = yield from list_values(self._prefix, self._page_entries)
         return MirrorUpdate(now, values, [], reader)

@@ -9,7 +9,6 @@ therefore takes the local copy to a state that really existed in the cluster.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -18,8 +17,6 @@ from quorate.client.core.errors import CommandError, PositionTooOldError
 from quorate.client.core.feeds import commands
 from quorate.client.core.feeds.changes import Change, Position, position_before
 from quorate.client.core.feeds.reader import PAGE_ENTRIES, FeedReader
-
-Found = TypeVar("Found")
 
 MAX_BACKLOG = 100_000
 """How many changes may wait for the values of long strings."""
@@ -117,7 +114,7 @@ def apply_changes(values: dict[bytes, bytes], changes: Iterable[Change]) -> None
             values[change.key] = change.value
 
 
-def read_in_parts(
+def read_in_parts[Found](
     keys: Sequence[bytes], read: Callable[[Sequence[bytes]], Operation[dict[bytes, Found]]]
 ) -> Plan[dict[bytes, Found]]:
     """Reads keys, splitting them over several commands so that no reply exceeds the size limit."""

@@ -12,7 +12,7 @@ cannot log in.
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from mypy_extensions import mypyc_attr
 
@@ -24,14 +24,12 @@ from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.link import CommandLink, put_back_on
 from quorate.client.core.pipelines.requests import LinkRequest, RequestPlan, Words
 
-LinkDriver = TypeVar("LinkDriver", bound=CoreDriver[CommandLink])
-
 MAX_HELD_LINKS = 16
 """A caller that changes its profile keeps this many shared links: one for each database."""
 
 
 @mypyc_attr(native_class=False)  # for weak references
-class SharedLinks(Generic[LinkDriver]):
+class SharedLinks[LinkDriver: CoreDriver[CommandLink]]:
     """The links that callers share, by profile.
 
     No lock is needed. At worst, a link is closed just as a caller acquires it, and then reconnects.
@@ -60,7 +58,7 @@ class SharedLinks(Generic[LinkDriver]):
         link.post(CommandLink.close)
 
 
-class RedisCaller(Generic[LinkDriver]):
+class RedisCaller[LinkDriver: CoreDriver[CommandLink]]:
     """One application connection, which makes one call at a time.
 
     Args:

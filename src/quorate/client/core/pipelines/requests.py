@@ -2,7 +2,7 @@
 
 import enum
 from collections.abc import Callable, Generator
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from mypy_extensions import i64
 
@@ -153,7 +153,7 @@ class LinkRequest:
         records, answered = self.records or {}, len(self.replies)
         return [(at, record) for at, record in records.items() if at >= answered]
 
-    def put_back_with(self, undo: Words, position: int) -> "LinkRequest":
+    def put_back_with(self, undo: Words, position: int) -> LinkRequest:
         """Returns the write that reverses one of its commands, and continues that one's record."""
         write = LinkRequest([undo], IN_SESSION, self.profile, None, self.generation)
         if self.records is not None and position in self.records:
@@ -207,6 +207,5 @@ class LinkCalls:
             self.outcomes.append(CallOutcome(ticket, result, replies))
 
 
-ResultT = TypeVar("ResultT")
-RequestPlan = Generator[LinkRequest, Any, ResultT]
+type RequestPlan[ResultT] = Generator[LinkRequest, Any, ResultT]
 """A generator that yields requests, and receives the result of each."""

@@ -89,7 +89,7 @@ def is_batch(run: list[Words]) -> bool:
     return False
 
 
-def end_of_batch(commands: list[Words], begin: int, room: "BatchRoom", *, has_write: bool) -> int:
+def end_of_batch(commands: list[Words], begin: int, room: BatchRoom, *, has_write: bool) -> int:
     """Returns the end of the commands from `begin` on that join a batch; `begin` if none do.
 
     `has_write` says whether the batch already contains a write. If so, it may also take reads

@@ -62,7 +62,7 @@ class SubscriberRequest(msgspec.Struct, eq=False):
     refusal: ErrorReply | None = None
 
     @classmethod
-    def of(cls, command: Words) -> "SubscriberRequest":
+    def of(cls, command: Words) -> SubscriberRequest:
         return cls([command[0].upper(), *command[1:]])
 
     @property

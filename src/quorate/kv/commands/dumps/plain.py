@@ -23,7 +23,7 @@ from quorate.protocol.integers import MAX_INTEGER
 from quorate.rdb import values
 from quorate.rdb.reader import Payload
 from quorate.rdb.scanner import ChecksumError, LongStringError, RdbError
-from quorate.rdb.values import Field, MemberT, StreamItem, parts_of
+from quorate.rdb.values import Field, StreamItem, parts_of
 from quorate.slices import pause_point
 
 STRING: Final = b"string"
@@ -101,7 +101,9 @@ def _encoded(value: values.RdbValue) -> tuple[bytes, Iterable[bytes]]:
             return Defect.CONTENT, []
 
 
-def _parts(members: Iterable[MemberT], size_of: Callable[[MemberT], int]) -> Iterator[bytes]:
+def _parts[MemberT](
+    members: Iterable[MemberT], size_of: Callable[[MemberT], int]
+) -> Iterator[bytes]:
     return map(_encode, parts_of(members, size_of))
 
 

@@ -18,7 +18,7 @@ from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.values import Value
-from quorate.kv.definitions.context import CollectionT, Context
+from quorate.kv.definitions.context import Context
 from quorate.kv.definitions.definition import Family
 from quorate.kv.definitions.parsing import syntax_error
 from quorate.kv.definitions.syntax import parse_integer
@@ -129,7 +129,7 @@ def _value(context: Context, key: bytes, kind: bytes, parts: Sequence[bytes]) ->
     raise _bad_data()
 
 
-def _built(
+def _built[CollectionT: Collection](
     context: Context,
     key: bytes,
     parts: Sequence[bytes],

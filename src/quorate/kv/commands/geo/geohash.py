@@ -63,7 +63,7 @@ class Cell(NamedTuple):
         bits, shift = _interleave(self.column, self.row), 2 * (MAX_DEPTH - self.depth)
         return float(bits << shift), float(bits + 1 << shift)
 
-    def moved(self, east: int, north: int) -> "Cell":
+    def moved(self, east: int, north: int) -> Cell:
         """Returns a neighbour; at an edge of the map, it wraps around."""
         column, row, depth = self
         return Cell(
@@ -72,7 +72,7 @@ class Cell(NamedTuple):
             depth,
         )
 
-    def quarters(self) -> list["Cell"]:
+    def quarters(self) -> list[Cell]:
         """Returns the cell's four quarters, in score order."""
         column, row, depth = self
         return [Cell(2 * column + n // 2, 2 * row + n % 2, depth + 1) for n in range(4)]

@@ -141,7 +141,7 @@ class Collection:
         """Fills a new collection from a result of `as_part`. Does not set `content_bytes`."""
         raise NotImplementedError
 
-    def copy(self) -> "Collection":
+    def copy(self) -> Collection:
         """Returns an independent copy."""
         raise NotImplementedError
 

@@ -171,7 +171,7 @@ class Hash(Keyed[bytes]):
     def adopt(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
         self._members = part
 
-    def copy(self) -> "Hash":
+    def copy(self) -> Hash:
         copy = Hash()
         self._fill(copy)
         copy.deadlines = None if self.deadlines is None else self.deadlines.copy()

@@ -9,7 +9,7 @@ those members into the dict, and `pack` later splices all changes into the packe
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, ClassVar, Final, Generic, TypeVar, final
+from typing import Any, ClassVar, Final, final
 
 from mypy_extensions import mypyc_attr
 
@@ -46,8 +46,6 @@ _MEMBERS_PER_SEARCH: Final = 4
 _ABSENT: Final = object()
 """The old value of a member that was added."""
 
-ValueT = TypeVar("ValueT")
-
 
 @final
 @mypyc_attr(acyclic=True)
@@ -58,7 +56,7 @@ class _Selection:
         self.packed, self.spans, self.members = packed, spans, members
 
 
-class Keyed(Collection, Generic[ValueT]):
+class Keyed[ValueT](Collection):
     """Maps members to values. Values must not be None."""
 
     tag: ClassVar[int] = 0
@@ -150,7 +148,7 @@ class Keyed(Collection, Generic[ValueT]):
                 old_values.pop(member)
         return old
 
-    def _record(self, old_values: "Keyed[Any]", member: bytes, old: ValueT | None) -> None:
+    def _record(self, old_values: Keyed[Any], member: bytes, old: ValueT | None) -> None:
         old_values.set(member, _ABSENT if old is None else old)
         if old is not None:
             self.kept_bytes += self.member_bytes + len(member) + _length(old)
@@ -317,10 +315,10 @@ class Keyed(Collection, Generic[ValueT]):
     def adopt(self, part: Any) -> None:  # noqa: ANN401 - as it was decoded
         self._members = part[1]
 
-    def _fill(self, copy: "Keyed[ValueT]") -> None:
+    def _fill(self, copy: Keyed[ValueT]) -> None:
         assert self._selection is None
         copy.packed, copy.is_temporary = self.packed, self.is_temporary
-        copy._members = self._members.copy()  # noqa: SLF001 - of this class
+        copy._members = self._members.copy()
         copy.content_bytes = self.content_bytes
 
     def begin_recording(self) -> None:
@@ -398,7 +396,7 @@ class Keyed(Collection, Generic[ValueT]):
         return isinstance(members, HashedDict) and members.free(count)
 
 
-def _pieces(buckets: Iterable[dict[bytes, ValueT]]) -> Iterator[dict[bytes, ValueT]]:
+def _pieces[ValueT](buckets: Iterable[dict[bytes, ValueT]]) -> Iterator[dict[bytes, ValueT]]:
     """Yields the buckets; a bucket with long members is yielded one member at a time."""
     for bucket in buckets:
         if length_of_few(bucket) <= PART_STRING_BYTES:

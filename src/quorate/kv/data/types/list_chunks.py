@@ -5,7 +5,7 @@ saves. It is then a tuple. Neither the form of a chunk nor its boundaries are re
 """
 
 from collections.abc import Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from quorate.kv.data.types.packed import (
     LIST,
@@ -25,7 +25,7 @@ CHUNK_ELEMENTS: Final = 128
 _SHORT_BYTES: Final = 64
 """Pushes and pops copy a packed chunk, so they unpack one whose mean element is longer."""
 
-Chunk: TypeAlias = Packed | tuple[bytes, ...]
+type Chunk = Packed | tuple[bytes, ...]
 
 
 def chunk_of(elements: Sequence[bytes]) -> Chunk:

@@ -148,7 +148,7 @@ class List(Collection):
         """Returns the total length of what `between` returns, without copying the elements."""
         return sum(length_in(chunk, first, last) for chunk, first, last in self._spans(start, stop))
 
-    def copy_between(self, start: int, stop: int) -> "List":
+    def copy_between(self, start: int, stop: int) -> List:
         """Returns a new list with a range of the elements. It shares the whole chunks."""
         copy = List()
         for chunk, first, last in self._spans(start, stop):
@@ -325,7 +325,7 @@ class List(Collection):
         self._chunks.append(tuple(part[1]))
         self._length = len(part[1])
 
-    def copy(self) -> "List":
+    def copy(self) -> List:
         copy = List(self.packed)
         copy._chunks, copy._length = self._chunks.copy(), self._length
         copy.content_bytes, copy.level = self.content_bytes, self.level

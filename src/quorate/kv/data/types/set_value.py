@@ -52,7 +52,7 @@ class Set(Keyed[bool]):
     def _decode(self, strings: list[bytes]) -> dict[bytes, bool]:
         return dict.fromkeys(strings, True)
 
-    def copy(self) -> "Set":
+    def copy(self) -> Set:
         copy = Set()
         self._fill(copy)
         return copy

@@ -125,7 +125,7 @@ class SortedEntries(Chunks):
             self._chunks.append(entries.copy())
             self._lasts.append(entries[-1])
 
-    def copy(self) -> "SortedEntries":
+    def copy(self) -> SortedEntries:
         copy = SortedEntries([])
         for chunk in self._chunks:
             pause_point()

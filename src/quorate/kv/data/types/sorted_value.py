@@ -231,7 +231,7 @@ class SortedSet(Keyed[float]):
     def size_for(self, count: int, content_bytes: int) -> int:
         return 2 * content_bytes + self.member_bytes * count  # `_order` copies each member
 
-    def copy(self) -> "SortedSet":
+    def copy(self) -> SortedSet:
         copy = SortedSet()
         self._fill(copy)
         copy._order = None if self._order is None else self._order.copy()

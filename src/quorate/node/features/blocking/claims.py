@@ -91,7 +91,7 @@ class Claims:
 
     def new_ticket(self) -> int:
         """Returns a ticket that claims nothing."""
-        self._number = self._number % (2**_NUMBER_BITS - 1) + 1
+        self._number = self._number % ((1 << _NUMBER_BITS) - 1) + 1
         return self._node << _NUMBER_BITS | self._number
 
     def claim(self, source: Source, elements: int) -> int:

@@ -72,7 +72,7 @@ class Subscriber:
         """Returns the names of its topics of one kind."""
         return [topic[1:] for topic in self.topics if topic.startswith(kind)]
 
-    def confirm(self, change: "SubscriptionChange", position: bytes) -> None:
+    def confirm(self, change: SubscriptionChange, position: bytes) -> None:
         """Pushes the confirmation of a change. As in Redis, shard channels are counted apart."""
         kind, counts = change.kind, self._counts
         count = counts[kind] if kind == SHARD_CHANNEL else counts[CHANNEL] + counts[PATTERN]

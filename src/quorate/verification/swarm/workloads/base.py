@@ -23,7 +23,7 @@ from quorate.simulator.machines.server import SimulatedServer
 from quorate.simulator.settings import RunOptions
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 
-Script = Generator[Sequence[str] | int, list[ReceivedReply], None]
+Script = Generator[Sequence[str] | int, list[ReceivedReply]]
 """A generator that controls one connection.
 
 It yields commands to send together and receives their replies, or yields the maximum length of a

@@ -313,7 +313,7 @@ class CollectionWorkload(Workload):
         key.expected_length += count
         call = CollectionCall("add", self.now, [*range(first, self._next_member)])
         key.history.calls.append(call)
-        members = map(commands.member.format, key.words(call.members), call.members)
+        members = map(commands.member.format, key.words(call.members), call.members, strict=False)
         return call, " ".join([commands.add, key.name, *members])
 
     def _end_call(self, key: _SharedKey, call: CollectionCall, reply: ReceivedReply) -> None:

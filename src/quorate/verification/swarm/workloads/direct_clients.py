@@ -150,7 +150,7 @@ class DirectClients:
                     f"{write.key!r}"
                 )
 
-    def _take_connection(self, server: SimulatedServer, library: Library) -> "_Connection | None":
+    def _take_connection(self, server: SimulatedServer, library: Library) -> _Connection | None:
         self._connections = [each for each in self._connections if each.is_open or each.awaited]
         shares = library.shares_connection and self._rng.random() < 0.5
         for each in reversed(self._connections):
@@ -162,7 +162,7 @@ class DirectClients:
         self._connections.append(_Connection(self._cluster, server, library))
         return self._connections[-1]
 
-    def _give_up_after(self, delay_us: int, connection: "_Connection") -> None:
+    def _give_up_after(self, delay_us: int, connection: _Connection) -> None:
         def give_up() -> None:
             if connection.is_open and connection.awaited and connection.calls == calls:
                 only_its_side = self._rng.random() < 0.7

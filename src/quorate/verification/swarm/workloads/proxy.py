@@ -59,7 +59,7 @@ _DELAYING_FATES = ("drains", "freezes")
 """A proxy that stops holds replies back until it has seen the end of their pipeline."""
 _UNKNOWN = ErrorReply("UNKNOWN")
 
-_Program = Generator[list[Words], list[Any], None]
+_Program = Generator[list[Words], list[Any]]
 """Yields a pipeline and receives its replies, with `_UNKNOWN` for those lost in a disconnect."""
 
 

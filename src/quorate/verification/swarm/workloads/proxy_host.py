@@ -12,14 +12,14 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import ClassVar, Generic
+from typing import ClassVar
 
 from quorate.client.core.engine.cluster_pin import ClusterPin
-from quorate.client.core.engine.interface import DriverCall
+from quorate.client.core.engine.interface import Core, DriverCall
 from quorate.client.core.engine.route import KnownCluster
 from quorate.protocol.replies import ErrorReply
 from quorate.proxy.core.journal import JournalFile
-from quorate.proxy.core.links import CoreT, ProxyDriver, ReplyMeter
+from quorate.proxy.core.links import ProxyDriver, ReplyMeter
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
 from quorate.replica.settings import SessionLimits
@@ -71,7 +71,7 @@ class ProxiedWorkload(Workload):
     def proxy(self) -> RedisProxy:
         return self.processes[-1].proxy
 
-    def connect(self, on_event: Callable[[], None]) -> "ProcessSocket":
+    def connect(self, on_event: Callable[[], None]) -> ProcessSocket:
         return ProcessSocket(self.processes[-1], on_event)
 
     def metric(self, name: str) -> int:
@@ -195,7 +195,9 @@ class SimulatedProxyHost:
     def call_later(self, delay_us: int, action: Callable[[], None]) -> None:
         self._scheduler.after(delay_us, action)
 
-    def drive(self, new_core: Callable[[], CoreT], meter: ReplyMeter) -> ProxyDriver[CoreT]:
+    def drive[CoreT: Core](
+        self, new_core: Callable[[], CoreT], meter: ReplyMeter
+    ) -> ProxyDriver[CoreT]:
         driver = self._drive(new_core())
         driver.new_parser, driver.on_turn = meter.new_parser, meter.end_turn
         return _DeferredDriver(driver, self._scheduler)
@@ -204,7 +206,7 @@ class SimulatedProxyHost:
         self.warnings.append(text)
 
 
-class _DeferredDriver(Generic[CoreT]):
+class _DeferredDriver[CoreT: Core]:
     """A driver that acts only after its caller has returned, as the asyncio driver does."""
 
     def __init__(self, driver: SimulatedDriver[CoreT], scheduler: Timers) -> None:

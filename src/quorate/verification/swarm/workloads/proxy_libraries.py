@@ -61,7 +61,7 @@ _EXTRAS: tuple[list[Words], ...] = (
 )
 _UNKNOWN = ErrorReply("UNKNOWN")
 
-_Call = Generator[list[Words], list[Any], None]
+_Call = Generator[list[Words], list[Any]]
 """Yields a pipeline and receives its replies, with `_UNKNOWN` where the library gave up."""
 
 

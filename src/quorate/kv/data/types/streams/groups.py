@@ -212,7 +212,7 @@ class Group:
         self._rows.set(key, head + row[_CONSUMER_BYTES:])
         self.pending_count += added
 
-    def _ids_of(self, number: bytes) -> "_Pages":
+    def _ids_of(self, number: bytes) -> _Pages:
         return _Pages(self._rows, self._prefix + b"o" + number, ID_BYTES)
 
     def plan_removal(

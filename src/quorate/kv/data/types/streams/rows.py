@@ -50,11 +50,11 @@ class _Chunk:
         key = self.keys[position]
         return (key, self.values[key]) if key.startswith(prefix) else _NO_ROW
 
-    def part(self, start: int, stop: int) -> "_Chunk":
+    def part(self, start: int, stop: int) -> _Chunk:
         keys = self.keys[start:stop]
         return _Chunk(keys, {key: self.values[key] for key in keys})
 
-    def moved(self, mover: Mover) -> "_Chunk":
+    def moved(self, mover: Mover) -> _Chunk:
         mover.keep(self)
         values = {mover.string(key): mover.string(self.values[key]) for key in self.keys}
         return _Chunk([*values], values)
@@ -180,9 +180,9 @@ class SortedRows(Collection):
             chunk.is_shared = True
         return self._chunks.copy()
 
-    def _fill(self, copy: "SortedRows") -> None:
-        copy._chunks, copy._bounds = self._shared_chunks(), self._bounds.copy()  # noqa: SLF001
-        copy._row_count, copy.content_bytes = self._row_count, self.content_bytes  # noqa: SLF001
+    def _fill(self, copy: SortedRows) -> None:
+        copy._chunks, copy._bounds = self._shared_chunks(), self._bounds.copy()
+        copy._row_count, copy.content_bytes = self._row_count, self.content_bytes
 
     def begin_recording(self) -> None:
         self._old_values = {}

@@ -274,7 +274,7 @@ class Stream(SortedRows):
             self.max_deleted_id,
         ) = head
 
-    def copy(self) -> "Stream":
+    def copy(self) -> Stream:
         copy = Stream()
         self._fill(copy)
         copy._set_head(self._head())

@@ -8,7 +8,7 @@ faults cannot explain fails the run.
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.operations import Operation
@@ -42,10 +42,9 @@ from quorate.simulator.settings import draw_client_settings
 from quorate.simulator.violations import HistoryError
 from quorate.verification.swarm.workloads.base import Workload
 
-Result = TypeVar("Result")
 Wait = Callable[[Callable[[object], None]], None]
 """A function that starts a wait. It receives a callback that resumes the program with a result."""
-Program = Generator[Operation[Any] | int | Wait, Any, Result]
+type Program[Result] = Generator[Operation[Any] | int | Wait, Any, Result]
 """Simulated application code, written as a generator.
 
 It yields an operation and receives the result or error. It may also yield the maximum length of a
@@ -104,7 +103,7 @@ class CoordinationRun(Workload):
             raise HistoryError(f"a call has ended with {error!r}") from error
 
 
-def call(operation: Operation[Result]) -> Program[Result]:
+def call[Result](operation: Operation[Result]) -> Program[Result]:
     result: Result = yield operation
     return result
 

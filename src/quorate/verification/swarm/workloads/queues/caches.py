@@ -140,7 +140,7 @@ class PooledClient(ListeningClient):
     the node sends them.
     """
 
-    def __init__(self, run: QueueRun, address: str, pool: "list[PooledClient]") -> None:
+    def __init__(self, run: QueueRun, address: str, pool: list[PooledClient]) -> None:
         super().__init__(run, [address])
         self.cache: dict[bytes, int] = {}
         self._pool = pool
