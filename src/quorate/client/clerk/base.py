@@ -62,7 +62,7 @@ def _describe(function: Callable[..., Any], build: Builder) -> None:
     """Gives a function the docstring and parameters of `build`, and its operation's result type."""
     functools.update_wrapper(function, build)
     signature = inspect.signature(build)
-    (result,) = get_args(get_args(signature.return_annotation)[0])
+    (result,) = get_args(signature.return_annotation)
     function.__annotations__ = build.__annotations__ | {"return": result}
     vars(function)["__signature__"] = signature.replace(return_annotation=result)
 
