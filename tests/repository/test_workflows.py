@@ -26,7 +26,7 @@ def test_actionlint_finds_nothing():
     assert ended.returncode == 0, ended.stdout + ended.stderr
 
 
-def test_each_python_of_the_classifiers_is_tested_and_gets_wheels():
+def test_each_python_of_the_classifiers_is_tested_and_the_default_gets_wheels():
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
     versions = [
         each.rpartition(" ")[2]
@@ -35,6 +35,7 @@ def test_each_python_of_the_classifiers_is_tested_and_gets_wheels():
     ]
     tests = yaml.safe_load((WORKFLOWS / "tests.yml").read_text())["jobs"]["test"]
     assert tests["strategy"]["matrix"]["python"] == versions
+    versions = (ROOT / ".python-version").read_text().split()
     builds = [f"cp{version.replace('.', '')}-*" for version in versions]
     assert settings["tool"]["cibuildwheel"]["build"] == builds
     (pythons,) = [

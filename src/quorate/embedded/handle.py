@@ -6,6 +6,8 @@ withdrawn, so that the error can say whether the call was sent. Real and simulat
 `AsyncNodeHandle`.
 """
 
+from __future__ import annotations
+
 import asyncio
 import inspect
 import threading

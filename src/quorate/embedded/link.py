@@ -7,6 +7,8 @@ Callbacks run outside the node's turn, each in its own task. While calls are sta
 the likely reason. Timeout errors include that reason too.
 """
 
+from __future__ import annotations
+
 import asyncio
 import contextlib
 import inspect

@@ -66,7 +66,7 @@ async def port(authority, plain_refusal=b"no", spare_places=0):
     async def connect(host=HERE):
         address = server.sockets[0].getsockname()
         reader, writer = await asyncio.open_connection(*address, local_addr=(host, 0))
-        stack.callback(writer.transport.abort)
+        stack.callback(lambda: writer.transport.abort())  # noqa: PLW0108 - a freed writer would close
         await accepted.acquire()
         return reader, writer
 

@@ -248,11 +248,11 @@ class TypeCatalog:
             return self._read(hint.__bound__ or Any)
         if isinstance(hint, NewType):
             return self._read(hint.__supertype__)
-        if isinstance(origin, typing.TypeAliasType):
+        if type(origin).__name__ == "TypeAliasType":  # `typing_extensions` has its own class
             return self._read_alias(origin, arguments)
         if origin in _WRAPPERS:
             return self._read(_unwrapped(hint))
-        if origin in (typing.Union, types.UnionType):
+        if origin is types.UnionType:
             return UnionAnnotation([self._read(argument) for argument in arguments])
         if origin is Literal:
             for value in arguments:

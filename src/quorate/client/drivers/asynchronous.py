@@ -4,6 +4,8 @@ This module is not compiled. Its coroutines reach the application, and libraries
 accept only the interpreter's own coroutine objects.
 """
 
+from __future__ import annotations
+
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

@@ -15,6 +15,8 @@ This module is not compiled, because compiled code runs no signal handlers. A wa
 otherwise ignore Ctrl-C.
 """
 
+from __future__ import annotations
+
 import _thread
 import atexit
 import contextlib

@@ -1,5 +1,7 @@
 """The connection class that replaces redis-py's own in `quorate.Redis`, and a pool of them."""
 
+from __future__ import annotations
+
 import _thread
 import os
 import socket

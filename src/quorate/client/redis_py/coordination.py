@@ -7,6 +7,8 @@ other clients regardless of their database.
 Most programs never call these methods, so a Clerk's modules are also imported on first use.
 """
 
+from __future__ import annotations
+
 import functools
 import inspect
 from collections.abc import Callable

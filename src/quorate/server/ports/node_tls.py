@@ -1,5 +1,7 @@
 """Keeps a running node's TLS current: reloads changed files and warns of expiring certificates."""
 
+from __future__ import annotations
+
 import asyncio
 import contextlib
 import logging

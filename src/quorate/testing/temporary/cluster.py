@@ -4,6 +4,8 @@ The node processes run for the duration of a `with` block. All methods block. Th
 `Supervisor`, which runs on an event loop in a background thread.
 """
 
+from __future__ import annotations
+
 import asyncio
 import contextlib
 import os
