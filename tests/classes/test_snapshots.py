@@ -13,8 +13,12 @@ from tests.classes.versions.releases import host_of
 from tests.node.memory_cluster import SECOND
 
 from quorate import Replicated, command, query
+from quorate.admin.compare_result import RoundResult
+from quorate.admin.errors import CommandFailure
 from quorate.classes.machine import ClassMachine
 from quorate.node.features.local_calls import CallEnding
+from quorate.node.upkeep.preferred_leader import PreferredLeader
+from quorate.replica.digester import Digester, digest_in_steps
 
 CLOCK = itertools.count()
 
@@ -53,11 +57,97 @@ def cluster():
     return cluster
 
 
-@pytest.mark.long
-def test_commands_wait_for_a_snapshot_while_raft_and_queries_go_on(cluster):
+def stall_snapshots(cluster, *servers):
+    for server in servers:
+        server.snapshots_are_stalled = True
+        cluster.take_snapshots(server.id)
+
+
+def test_a_leader_hands_over_once_a_command_waits_for_its_snapshot(cluster):
     leader = cluster.lead()
-    term, leader.snapshots_are_stalled = leader.raft.current_term, True
-    cluster.take_snapshots(leader.id)
+    walking, free = cluster.followers
+    stall_snapshots(cluster, leader, walking)
+    cluster.run(2 * SECOND)
+    assert cluster.leader is leader
+    waiting = cluster.begin(leader.id, "fill", 1)
+    cluster.run(SECOND // 4)
+    assert waiting.ending is CallEnding.ANSWERED
+    assert cluster.leader is free
+    cluster.heal()
+    assert [cluster.call(node, "count") for node in (1, 2, 3)] == [101] * 3
+
+
+def test_handing_over_for_a_snapshot_does_not_lengthen_the_wait_of_a_preferred_leader(cluster):
+    preferred = cluster.followers[0]
+    cluster.leader.node.parts.get(PreferredLeader).prefer([preferred.id], cluster.now)
+    cluster.run(35 * SECOND)
+    assert cluster.leader is preferred
+    stall_snapshots(cluster, preferred)
+    cluster.begin(preferred.id, "fill", 1)
+    cluster.run(SECOND)
+    assert cluster.leader is not preferred
+    assert cluster.leader.node.status().preference.attempts == (0,)
+
+
+@pytest.fixture
+def slow_digests(monkeypatch, cluster):
+    """Makes each digest take a second."""
+
+    def slowly(sections, machine):
+        until = cluster.now + SECOND
+        while cluster.now < until:
+            yield b""
+        yield from digest_in_steps(sections, machine)
+
+    advance = Digester.advance
+    monkeypatch.setattr(
+        Digester, "advance", lambda self, now, **_: advance(self, now, hurries=False)
+    )
+    monkeypatch.setattr("quorate.replica.digester.digest_in_steps", slowly)
+
+
+def compare_under_load(cluster):
+    """Returns what `quorate compare` finds, and how many of 20 commands had to wait."""
+    result = RoundResult(cluster.leader.node.status())
+    cluster.leader.node.comparer.begin_round(cluster.now)
+    delayed = 0
+    for _ in range(20):
+        call = cluster.begin(cluster.leader.id, "fill", 0)
+        cluster.run(SECOND // 4)
+        delayed += call.ending is None
+    result.update([server.node.status() for server in cluster.up], None)
+    return result, delayed
+
+
+@pytest.mark.interpreted
+@pytest.mark.usefixtures("slow_digests")
+def test_one_node_serves_while_the_others_are_compared(cluster):
+    first = cluster.leader
+    result, delayed = compare_under_load(cluster)
+    assert not delayed
+    assert result.is_final
+    assert "all 3 members have equal contents" in result.conclusion()
+    assert f"node {cluster.leader.id}: found equal at index" in "".join(result.lines())
+    assert first.node.status().comparison.digest
+
+
+@pytest.mark.long
+@pytest.mark.interpreted
+@pytest.mark.usefixtures("slow_digests")
+@pytest.mark.parametrize("wrong", [1, 2, 3])
+def test_all_nodes_are_compared_at_once_after_a_difference(cluster, wrong):
+    cluster.instance(wrong).texts[0] = "changed"
+    result, _ = compare_under_load(cluster)
+    assert [server.id for server in cluster.up if server.node.status().quarantine] == [wrong]
+    with pytest.raises(CommandFailure, match=f"quorate member heal {wrong}"):
+        result.conclusion()
+
+
+@pytest.mark.long
+def test_commands_wait_while_all_nodes_take_snapshots_but_raft_and_queries_go_on(cluster):
+    leader = cluster.lead()
+    term = leader.raft.current_term
+    stall_snapshots(cluster, *cluster.up)
     assert cluster.call(leader.id, "count") == 100
     waiting = cluster.begin(leader.id, "fill", 1)
     cluster.run(8 * SECOND)
@@ -73,10 +163,9 @@ def test_commands_wait_for_a_snapshot_while_raft_and_queries_go_on(cluster):
 
 def test_a_held_command_takes_effect_once_after_a_change_of_leader(cluster):
     leader = cluster.lead()
-    leader.snapshots_are_stalled = True
-    cluster.take_snapshots(leader.id)
+    stall_snapshots(cluster, leader)
     waiting = cluster.begin(leader.id, "fill", 1)
-    cluster.run(SECOND // 5)
+    cluster.run(SECOND // 20)
     cluster.isolate(leader.id)
     cluster.run(3 * SECOND)
     cluster.heal()

@@ -25,7 +25,7 @@ def test_steps_take_at_most_a_fifth_of_a_busy_node(step_us):
             spent_us += step_us
             yield section
 
-    digester = Digester(SnapshotTaker(SnapshotSettings()), KeyspaceHash, (0, 0))
+    digester = Digester(1, SnapshotTaker(SnapshotSettings()), KeyspaceHash, (0, 0))
     digester.begin(Entry(index=1, term=1, time_ms=0, kind=EntryKind.COMPARISON, data=b""), sections)
     while now < SECOND:
         digester.advance(now, hurries=False)

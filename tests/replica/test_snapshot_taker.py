@@ -75,6 +75,27 @@ def test_the_time_for_a_replay_limits_the_growth():
     assert larger < longest_log(SnapshotTaker(GROWING))
 
 
+@pytest.mark.parametrize(
+    ("node", "snapshot_bytes", "replay_s", "is_early"),
+    [
+        (1, 10**6, 2.4, False),
+        (1, 10**6, 2.6, True),
+        (5, 10**6, 1.9, False),
+        (5, 10**6, 2.1, True),
+        (1, 10**9, 9, False),
+        (1, 10**9, 11, True),
+    ],
+)
+def test_a_slow_replay_at_most_doubles_the_snapshots(node, snapshot_bytes, replay_s, is_early):
+    settings = msgspec.structs.replace(GROWING, max_extra_bytes=1400).of_node(NodeId(node))
+    usual = longest_log(SnapshotTaker(settings), entry_size=50, snapshot_bytes=snapshot_bytes)
+    taker = SnapshotTaker(settings)
+    taker.record_work(int(replay_s * 10**6))
+    longest = longest_log(taker, entry_size=50, snapshot_bytes=snapshot_bytes)
+    kept = settings.trailing_bytes
+    assert longest - kept == pytest.approx((usual - kept) / (1 + is_early), abs=50)
+
+
 def test_a_grown_bound_is_staggered_and_waits_for_followers():
     usual = longest_log(SnapshotTaker(GROWING))
     fifth = longest_log(SnapshotTaker(GROWING.of_node(NodeId(5))))

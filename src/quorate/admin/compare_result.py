@@ -1,7 +1,8 @@
 """Derives the result of `quorate compare` from the nodes' statuses.
 
 In a comparison *round*, each member computes a digest of its data at the same log index. This
-module tracks the round's progress, and reports which members differ from the majority.
+module tracks the round's progress, and reports which members differ from the majority. A class
+may need two rounds, of which the second spares a member that was found equal (`replica.rounds`).
 """
 
 from collections import Counter
@@ -11,14 +12,14 @@ from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.protocol.status import ADOPTION_ADVICE, NodeStatus
 from quorate.replica.rounds import RoundState
 
-_SILENT, _BEHIND, _CUT_OFF = "silent", "behind", "cut off"
+_SILENT, _BEHIND, _CUT_OFF, _SPARED = "silent", "behind", "cut off", "spared"
 _TEXTS = {
     _SILENT: "it does not answer",
     _BEHIND: "it has not applied the round's entry yet",
     _CUT_OFF: "it has no leader",
     RoundState.COMPUTING: "it is still computing its digest",
     RoundState.SNAPSHOTTING: "it is taking a snapshot",
-    RoundState.LEFT_OUT: "it was taking a snapshot",
+    RoundState.LEFT_OUT: "it was taking a snapshot, or serving as the leader",
     RoundState.MISSED: "it was restarted, or got a snapshot from the leader",
 }
 _PROGRESSING = {_BEHIND, RoundState.COMPUTING, RoundState.SNAPSHOTTING, RoundState.LEFT_OUT}
@@ -60,8 +61,7 @@ class RoundResult:
     @property
     def is_final(self) -> bool:
         """Whether all members have a digest, and all outvoted members are quarantined."""
-        is_complete = len(self._digests) == len(self._members)
-        return is_complete and self._quarantined.issuperset(self._outvoted)
+        return self._compared == len(self._members) and self._quarantined.issuperset(self._outvoted)
 
     def lines(self) -> list[str]:
         """Returns a line for each member."""
@@ -85,20 +85,24 @@ class RoundResult:
             raise CommandFailure(
                 "replicas differ, and no majority tells which side is right: see `quorate explain`"
             )
-        if len(digests) < len(self._members):
+        if self._compared < len(self._members):
             raise CommandFailure(
-                f"only {len(digests)} of {len(self._members)} members have a digest: see `quorate "
-                "explain`, then run the command again, if need be with a longer --timeout",
+                f"only {self._compared} of {len(self._members)} members have a digest: see "
+                "`quorate explain`, then run the command again, if need be with a longer --timeout",
                 ExitStatus.UNAVAILABLE,
             )
-        return f"all {len(digests)} members have equal contents at index {self._index}"
+        return f"all {self._compared} members have equal contents at index {self._index}"
+
+    @property
+    def _compared(self) -> int:
+        return sum(self._state(each.id) in {RoundState.DONE, _SPARED} for each in self._members)
 
     @property
     def _digests(self) -> dict[int, str]:
         return {
             node: status.comparison.digest
             for node, status in self._statuses.items()
-            if self._state(node) == RoundState.DONE
+            if status.comparison.round_index == self._index > 0 and status.comparison.digest
         }
 
     @property
@@ -122,13 +126,16 @@ class RoundResult:
         if self._index and status.comparison.round_index == self._index:
             return status.comparison.round_state
         if self._index and status.last_applied >= self._index:
-            return RoundState.MISSED
+            if status.comparison.round_index <= self._after or not status.comparison.digest:
+                return RoundState.MISSED
+            return _SPARED if len(set(self._digests.values())) <= 1 else _BEHIND
         return _CUT_OFF if status.leader is None else _BEHIND
 
     def _describe(self, node: int) -> str:
         digest = self._digests.get(node)
-        if digest is None:
-            state = self._state(node)
+        if (state := self._state(node)) == _SPARED:
+            text = f"found equal at index {self._statuses[node].comparison.round_index}"
+        elif digest is None:
             text = f"not compared: {_TEXTS.get(state, state)}"
         else:
             text = f"digest {digest[:_SHOWN_DIGITS]}"

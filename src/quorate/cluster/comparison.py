@@ -21,10 +21,11 @@ serves nothing, and replaces its state with a snapshot once the leader has the c
 **Rounds.** In a *round*, the nodes compute a digest of their contents at the same log entry. The
 leader starts rounds periodically. The period is measured in cluster time from the last round that
 any running node took part in, so it continues across leader changes. If no node remembers a round
-after a restart, the next round starts soon.
+after a restart, the next round starts soon. One node of a class keeps serving during a round
+(`replica.rounds`), until a difference is suspected.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -41,7 +42,7 @@ from quorate.raft.messages import Number, ReplicaReport
 from quorate.raft.ready import Envelope
 from quorate.replica.checksums import CHECKSUM_BYTES, Window
 from quorate.replica.replica import Replica
-from quorate.replica.rounds import Round, RoundState
+from quorate.replica.rounds import Round, RoundState, repeat
 from quorate.storage.identity import Adoption, Identity
 
 MAX_REPORTED_CHECKSUMS = 4_000
@@ -155,13 +156,13 @@ class _Peer:
         return latest.digest if latest is not None and latest.index == subject.entry else b""
 
     def may_report(self, subject: _Subject) -> bool:
-        """Whether the peer has yet to apply the subject's entry, or to finish its digest."""
+        """Whether the peer's result is still to come, in a later round if it skipped this one."""
         if subject.kind == "replies":
             return self.checksums.next_index <= subject.entry
         latest = self.report.round
-        if latest is None or latest.index < subject.entry:
+        if latest is None or latest.index != subject.entry:
             return True
-        return latest.index == subject.entry and latest.state is RoundState.COMPUTING
+        return latest.state not in {RoundState.DONE, RoundState.MISSED}
 
     def take_differences(self, own: Window, most: int) -> list[int]:
         """Compares the new entries that both have applied; returns the first `most` that differ."""
@@ -203,7 +204,7 @@ class Comparer:
         self._raft = replica.raft
         self._identity = identity
         self._has_class = has_class
-        self._schedule = _Schedule(replica, now)
+        self._schedule = _Schedule(replica, now, has_class=has_class)
         self._disputes = _Disputes(replica.raft.me)
         self._takes_reports: set[NodeId] = set()
         self._peers: dict[NodeId, _Peer] = {}
@@ -239,6 +240,7 @@ class Comparer:
         self.undecided = next(self._disputes.undecided(self._quarantined), None)
         if self._has_class:
             self._review_class(now, quarantine)
+            self._schedule.suspects_difference = self.undecided is not None
         period_s = self._present_period_s
         if period_s != self._period_s:
             self._period_s, self._compared_at = period_s, now
@@ -298,9 +300,10 @@ class Comparer:
     def _quarantined(self) -> list[NodeId]:
         return [node for node, peer in self._peers.items() if peer.report.is_quarantined]
 
-    def _rounds(self, now: int) -> list[Round]:
-        rounds = [peer.report.round for peer in self._peers.values() if peer.is_heard(now)]
-        return [each for each in (self._replica.digester.round, *rounds) if each is not None]
+    def _rounds(self, now: int) -> dict[NodeId, Round]:
+        rounds = {n: peer.report.round for n, peer in self._peers.items() if peer.is_heard(now)}
+        rounds[self._raft.me] = self._replica.digester.round
+        return {node: each for node, each in rounds.items() if each is not None}
 
     def _take_reports(self, now: int) -> None:
         for node, data in self._replica.take_peer_reports().items():
@@ -521,7 +524,10 @@ class _Schedule:
     The `rounds` argument holds the latest round of this node and of each recently heard member.
     """
 
-    def __init__(self, replica: Replica[Query, Reply], now: int) -> None:
+    def __init__(self, replica: Replica[Query, Reply], now: int, *, has_class: bool) -> None:
+        self.suspects_difference = False
+        """Whether all nodes of a class must take part in a round, even if its commands wait."""
+        self._has_class = has_class
         self._replica = replica
         self._raft = replica.raft
         self._restarted_at = now if replica.raft.last_index else None
@@ -534,22 +540,40 @@ class _Schedule:
         term, index = self._proposed
         return index if self._raft.is_leader and term == self._raft.current_term else 0
 
-    def advance(self, rounds: Sequence[Round], now: int, *, period_s: int) -> None:
+    def advance(self, rounds: Mapping[NodeId, Round], now: int, *, period_s: int) -> None:
         """Starts a round if the period has elapsed, or repeats a round that a node skipped."""
-        for each in rounds:
+        for each in rounds.values():
             if each.state is not RoundState.MISSED:
                 self._last_time_ms = max(self._last_time_ms or 0, each.time_ms)
         if not self._raft.is_leader or self._is_busy(rounds, now):
             return
-        states = self._states_in_latest(rounds, now)
+        latest = self._latest(rounds, now)
+        states = {each.state for each in latest.values()}
         if RoundState.SNAPSHOTTING in states:
             return
-        if RoundState.LEFT_OUT in states:
-            self._propose(now, is_repeat=True)
+        digests = {each.digest for each in latest.values() if each.digest}
+        if len(digests) > 1 and (
+            self._replica.digester.has_spared or RoundState.LEFT_OUT in states
+        ):
+            self._propose(repeat(spared=None), now)
+        elif RoundState.LEFT_OUT in states:
+            self._propose(repeat(spared=self._node_to_spare(latest)), now)
         elif period_s and self._is_due(now, period_s * 1000):
-            self._propose(now, is_repeat=False)
+            self._propose_regular(now)
 
-    def begin(self, rounds: Sequence[Round], now: int, *, leader_address: str | None) -> int:
+    def _node_to_spare(self, latest: Mapping[NodeId, Round]) -> NodeId | None:
+        """Returns who keeps a class serving while a round without differences is repeated."""
+        if not self._has_class or self.suspects_difference:
+            return None
+        me, is_voter = self._raft.me, self._raft.configuration.is_voter
+        equal = sorted(node for node, each in latest.items() if each.digest)
+        if len(equal) > 1:
+            return me if me in equal else next(filter(is_voter, equal), None)
+        others = [each for node, each in latest.items() if node != me]
+        was_snapshotting = any(each.state is RoundState.LEFT_OUT for each in others)
+        return me if was_snapshotting and len(others) > 1 and me not in equal else None
+
+    def begin(self, rounds: Mapping[NodeId, Round], now: int, *, leader_address: str | None) -> int:
         """Starts a round at an operator's request, and returns its log index.
 
         Raises:
@@ -567,24 +591,26 @@ class _Schedule:
                 f"comparing contents needs level {Since.COMPARISON}, and this cluster has an "
                 "earlier one: see `quorate upgrade`"
             )
-        self._propose(now, is_repeat=False)
+        self._propose_regular(now)
         return self.proposed_index
 
-    def _is_busy(self, rounds: Sequence[Round], now: int) -> bool:
+    def _is_busy(self, rounds: Mapping[NodeId, Round], now: int) -> bool:
         state = self._replica.state
         return (
             state.last_applied_term < self._raft.current_term  # a round may be unapplied
             or state.last_applied < self.proposed_index
             or self._raft.is_transferring
-            or RoundState.COMPUTING in self._states_in_latest(rounds, now)
+            or any(
+                each.state is RoundState.COMPUTING for each in self._latest(rounds, now).values()
+            )
         )
 
-    def _states_in_latest(self, rounds: Sequence[Round], now: int) -> set[RoundState]:
-        latest = max((each.index for each in rounds), default=0)
+    def _latest(self, rounds: Mapping[NodeId, Round], now: int) -> dict[NodeId, Round]:
+        latest = max((each.index for each in rounds.values()), default=0)
         oldest_ms = self._raft.time_ms(now) - MAX_ROUND_MS
         return {
-            each.state
-            for each in rounds
+            node: each
+            for node, each in rounds.items()
             if each.index == latest
             and (each.time_ms > oldest_ms or each.state is RoundState.LEFT_OUT)
         }
@@ -596,7 +622,10 @@ class _Schedule:
             return False
         return now - self._restarted_at >= period_ms * 1000 // _SHARE_AFTER_RESTART
 
-    def _propose(self, now: int, *, is_repeat: bool) -> None:
+    def _propose_regular(self, now: int) -> None:
+        self._propose(repeat(spared=None) if self.suspects_difference else b"", now)
+
+    def _propose(self, data: bytes, now: int) -> None:
         if self._replica.state.level >= Since.COMPARISON:
-            self._replica.begin_round(now, is_repeat=is_repeat)
+            self._replica.begin_round(data, now)
             self._proposed = (self._raft.current_term, self._raft.last_index)

@@ -106,6 +106,7 @@ class Node:
             holds_entries=service.holds_entries,
             discards_state=has_keys,
             pressure=MemoryPressure(info.measure_memory, info.memory_bytes),
+            read_cpu_us=info.read_cpu_us,
         )
         self.raft = self.replica.raft
         if not has_keys:

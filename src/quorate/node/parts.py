@@ -45,6 +45,7 @@ from quorate.node.monitoring.measuring import Measuring
 from quorate.node.responder import Responder, SettledReplies
 from quorate.node.turn import NodePart, TicketTable, TimerHeap
 from quorate.node.upkeep.cluster import ClientLevel, ClusterUpkeep, VersionUpkeep
+from quorate.node.upkeep.handover import Handover
 from quorate.node.upkeep.preferred_leader import PreferredLeader
 from quorate.node.upkeep.rulings import Rulings
 from quorate.node.upkeep.serving import Serving, ServingWatch, Shedding
@@ -57,6 +58,7 @@ PARTS: dict[type[NodePart], list[NodeFamily]] = {
     TicketTable: [],
     # The node's role in its cluster. `Serving` decides what it can do for clients in this pass.
     ClusterUpkeep: [DISCOVERY, ADMINISTRATION],
+    Handover: [],
     ServingWatch: [],
     ClientLevel: [],
     DefaultLimit: [],

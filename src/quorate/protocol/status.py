@@ -580,6 +580,8 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     read_monotonic_us: Callable[[], int] = _zero
     """Returns the current monotonic time (`now`), used for the age of findings."""
     read_wall_clock_ms: Callable[[], int] = _zero
+    read_cpu_us: Callable[[], int] = _zero
+    """Returns the CPU time of the calling thread."""
     measure_memory: Callable[[], int] = _zero
     """Returns the resident memory of the process, in bytes."""
     measure_free_space: Callable[[], int | None] = _unknown

@@ -120,12 +120,18 @@ class Raft(ServerState):
         self._observe(now)
         return self._role.successor(now) if isinstance(self._role, Leader) else None
 
-    def successor_without_backlog(self, now: int) -> NodeId | None:
-        """Returns a server that could answer at once, while this leader replays earlier terms."""
+    def successor_ahead(self, now: int) -> NodeId | None:
+        """Returns a server that could answer sooner than this leader; None if there is none."""
         self._observe(now)
-        if not isinstance(self._role, Leader) or not self.has_committed_in_term:
+        if not isinstance(self._role, Leader):
             return None
-        return self._role.successor_without_backlog(now, applied_index=self._delivery.index)
+        return self._role.successor_ahead(now, applied_index=self._delivery.index)
+
+    @property
+    def replays_backlog(self) -> bool:
+        """Whether this server leads, and has yet to apply much of the log of earlier terms."""
+        role = self._role
+        return isinstance(role, Leader) and role.has_old_backlog(applied_index=self._delivery.index)
 
     def read(self, ticket: int, now: int) -> None:
         """Requests the index from which a read that begins now is linearizable (§6.4).

@@ -14,9 +14,10 @@ from typing import Protocol
 
 import msgspec
 
+from quorate.raft.configuration import NodeId
 from quorate.raft.entry import Entry
 from quorate.replica.replicated_state import decode_section
-from quorate.replica.rounds import REPEAT, Round, RoundState
+from quorate.replica.rounds import REPEAT, Round, RoundState, repeat
 from quorate.replica.snapshot_taker import SnapshotTaker
 from quorate.replica.state_machine import SnapshotRefusedError
 
@@ -86,17 +87,21 @@ class Digester:
 
     def __init__(
         self,
+        me: NodeId,
         taker: SnapshotTaker,
         new_hash: Callable[[], ContentsHash] | None,
         log_end: tuple[int, int],
     ) -> None:
         self.round: Round | None = None
         """This node's status in the latest round."""
+        self.has_spared = False
+        """Whether the latest round has spared a node."""
         self.is_walking = False
         self.due_at = 0
         """When to call `advance` next, while `is_walking`."""
         self.duration_us = 0
         """How long the latest digest has taken, or has taken so far."""
+        self._sparing = repeat(spared=me)
         self._taker = taker
         self._new_hash = new_hash
         self._log_end = log_end
@@ -108,11 +113,16 @@ class Digester:
     def begin(self, entry: Entry, snapshot: Callable[[], Iterator[bytes]]) -> None:
         """Starts the round for the entry that was just applied, replacing any earlier round."""
         self.abandon()
-        is_repeat = entry.data == REPEAT
+        is_repeat = entry.data.startswith(REPEAT)
+        self.has_spared = is_repeat and entry.data != REPEAT
         is_replayed = entry.index <= self._log_end[0] and entry.term <= self._log_end[1]
         taking = self._taker.snapshot_under_way
         if is_replayed or self._new_hash is None:
             state = RoundState.MISSED
+        elif entry.data == self._sparing:
+            if self.round is not None and self.round.state is RoundState.DONE:
+                return  # that digest was found equal, and stays on show
+            state = RoundState.LEFT_OUT
         elif taking is not None and not is_repeat:
             state, self._awaited_snapshot = RoundState.SNAPSHOTTING, taking.index
         else:
@@ -150,6 +160,11 @@ class Digester:
         """Drops the digest that is being computed."""
         if self.is_walking:
             self._end(RoundState.MISSED)
+
+    def drop_out(self) -> None:
+        """Drops the digest of a regular round, so that the node can serve."""
+        if self.is_walking and self.round is not None and not self.round.is_repeat:
+            self._end(RoundState.LEFT_OUT)
 
     def check_snapshot(self) -> None:
         """Marks the round as left out once the snapshot that displaced it has ended."""

@@ -52,7 +52,6 @@ from quorate.replica.pressure import MemoryPressure
 from quorate.replica.reads import IndexedReads, ReadsBeforeWrites
 from quorate.replica.records import LevelChange
 from quorate.replica.replicated_state import ReplicatedState, StateInUse, encode_level
-from quorate.replica.rounds import REPEAT
 from quorate.replica.settings import NEVER, ReplicaLimits, SnapshotSettings
 from quorate.replica.snapshot_taker import SnapshotTaker
 from quorate.replica.submissions import Submissions, operation_bytes
@@ -68,6 +67,9 @@ Smaller retries go into the log again, which keeps their session alive.
 """
 LEVEL_1_BYTES: Final = 8 * 1024 * 1024 + 1024
 """The largest operation at level 1, where a client's request has no more than 8 MiB."""
+
+SHORT_WALK_US: Final = 100_000
+"""Commands simply wait for a snapshot or a digest of a class that takes less time than this."""
 
 _REVIEW_PERIOD_US: Final = 100_000
 _COMPARISON: Final = EntryKind.COMPARISON
@@ -110,9 +112,10 @@ class Replica[QueryT, ResultT]:
         timer: decides where slices end. Without a timer, all work is done at once.
         holds_entries: whether the state must not change while its sections are fetched.
         discards_state: whether to free the state before restoring a snapshot, instead of after.
+        read_cpu_us: returns the thread's CPU time, to estimate how long a replay would take.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - keywords with defaults
         self,
         raft: Raft,
         new_state: Callable[[], ReplicatedState[QueryT, ResultT]],
@@ -125,12 +128,13 @@ class Replica[QueryT, ResultT]:
         holds_entries: bool = False,
         discards_state: bool = False,
         pressure: MemoryPressure | None = None,
+        read_cpu_us: Callable[[], int] = int,
     ) -> None:
         self.raft: ServerState = raft
         self.pressure = pressure or MemoryPressure()
         snapshots = snapshots or SnapshotSettings()
         self.taker = SnapshotTaker(snapshots, self.pressure)
-        self.tasks = Tasks(timer, self.taker)
+        self.tasks = Tasks(timer, self.taker, read_cpu_us)
         limits = limits or ReplicaLimits()
         self.pace = Pace(raft, self.tasks, self.taker, limits.max_lag_us)
         self.history = ApplyHistory()
@@ -141,7 +145,7 @@ class Replica[QueryT, ResultT]:
         self._offers = SnapshotOffers(raft, self.history, self.taker, max_lag_us=limits.max_lag_us)
         self._takes_snapshots = snapshots.max_raft_state != NEVER
         self.checksums = Window()
-        self.digester = Digester(self.taker, new_hash, (raft.last_index, raft.last_term))
+        self.digester = Digester(raft.me, self.taker, new_hash, (raft.last_index, raft.last_term))
         self.guard: FailureGuard | None = None
         """Set before the first turn, if the replica runs an application's state machine."""
         self._peer_reports: dict[NodeId, bytes] = {}
@@ -375,6 +379,14 @@ class Replica[QueryT, ResultT]:
         is_walked = waits_for_walk and self._is_walking
         return (is_walked or self._is_held(applied + 1)) and self._raft.snapshot.index <= applied
 
+    def delays_commands(self, now: int) -> bool:
+        """Whether committed entries wait for a snapshot or digest that is no longer a short one."""
+        if not (self._holds_entries and self._is_walking):
+            return False
+        digester = self.digester
+        walked_us = digester.duration_us if digester.is_walking else now - self.taker.began_at
+        return walked_us >= SHORT_WALK_US and self.state.last_applied < self._raft.commit_index
+
     @property
     def _is_walking(self) -> bool:
         return self.taker.is_walking or self.digester.is_walking
@@ -581,17 +593,22 @@ class Replica[QueryT, ResultT]:
         """Proposes a machine version (`VersionedMachine`). Returns whether it was proposed."""
         return self._raft.propose(declaration, now, kind=EntryKind.VERSION) is not None
 
-    def begin_round(self, now: int, *, is_repeat: bool) -> None:
-        """Makes all nodes compute a digest of their contents, if this node leads."""
-        self._raft.propose(REPEAT if is_repeat else b"", now, kind=EntryKind.COMPARISON)
+    def begin_round(self, data: bytes, now: int) -> None:
+        """Makes the nodes compute a digest of their contents, if this node leads; see `rounds`."""
+        self._raft.propose(data, now, kind=EntryKind.COMPARISON)
 
     def successor(self, now: int) -> NodeId | None:
         """Returns the best candidate to take over leadership; None if there is none."""
         return self._raft.successor(now)
 
-    def successor_without_backlog(self, now: int) -> NodeId | None:
-        """Returns a node that could answer at once, while this leader replays earlier terms."""
-        return self._raft.successor_without_backlog(now)
+    def successor_ahead(self, now: int) -> NodeId | None:
+        """Returns a node that has applied more than this leader; None if there is none."""
+        return self._raft.successor_ahead(now)
+
+    @property
+    def replays_backlog(self) -> bool:
+        """Whether this node leads, and has yet to apply much of the log of earlier terms."""
+        return self._raft.replays_backlog
 
     def transfer_leadership(self, to: NodeId, now: int) -> bool:
         """Begins to hand leadership over to another voter; returns False if that is impossible."""
@@ -754,6 +771,8 @@ class Replica[QueryT, ResultT]:
         if self.digester.is_walking:
             hurries = may_be_due or self._holds_entries or self.pressure.is_scarce
             self.digester.advance(now, hurries=hurries)
+            if self._raft.is_leader and self.delays_commands(now):
+                self.digester.drop_out()
         if not may_be_due or self.digester.is_walking:
             return None
         applied = self.state.last_applied

@@ -1,14 +1,26 @@
 """Describes a node's progress in a *comparison round*, which detects diverged replicas.
 
 A log entry starts the round, and each replica computes a digest of its contents at that entry.
+The entry's data is empty for a regular round, and otherwise comes from `repeat`.
+
+A class executes no commands while it computes its digest, so one node keeps serving. The leader
+drops out of a regular round if commands wait for long. If the others agree, the round is repeated,
+and one of them is *spared*. That node can take over as the leader (`node.upkeep.handover`).
 """
 
 import enum
 
 import msgspec
 
+from quorate.raft.configuration import NodeId
+
 REPEAT = b"\1"
-"""The data of an entry that repeats a round that a node skipped because of a snapshot."""
+"""The data of an entry that starts a round in which all nodes take part, even during a snapshot."""
+
+
+def repeat(*, spared: NodeId | None) -> bytes:
+    """Returns the data of an entry that repeats a round, for all nodes but the one spared."""
+    return REPEAT if spared is None else REPEAT + b"%d" % spared
 
 
 class RoundState(enum.StrEnum):
@@ -19,7 +31,7 @@ class RoundState(enum.StrEnum):
     SNAPSHOTTING = "snapshotting"
     """The node skips the round because of a snapshot, which is still in progress."""
     LEFT_OUT = "left-out"
-    """The node skipped the round because of a snapshot, which has since ended."""
+    """The node skipped the round to keep serving, or because of a snapshot that has ended."""
     MISSED = "missed"
     """The node replayed the entry after a restart, or a snapshot replaced its state."""
 
@@ -30,7 +42,7 @@ class Round(msgspec.Struct, frozen=True, array_like=True, gc=False):
     index: int
     time_ms: int
     is_repeat: bool
-    """Whether it repeats a round that a node skipped."""
+    """Whether nodes take part even if that delays their snapshots or commands."""
     state: RoundState
     digest: bytes = b""
     """Empty unless the state is `DONE`."""

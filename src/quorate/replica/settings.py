@@ -96,8 +96,8 @@ class SnapshotSettings(msgspec.Struct, frozen=True, kw_only=True):
             server, or a node for a `Replicated` class, uses the default of `max_raft_state`, unless
             that setting is changed.
         max_extra_bytes: how much memory `large_snapshot_bytes` may add to the log. If this is set,
-            the log also stops growing when replaying it would slow a restart down too much. A
-            server derives the value from its memory.
+            the time that a replay would take limits the log too. A server derives the value from
+            its memory.
     """
 
     max_raft_state: int = _USUAL_RAFT_STATE

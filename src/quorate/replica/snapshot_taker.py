@@ -5,7 +5,9 @@ take long, or on request. It is written in parts with pauses between them, so th
 state, no turn has to produce more than one part. A small state is a single part.
 
 The bound may grow with the last snapshot, so that the cost of snapshots follows the writes and not
-the size of the data. Memory and the time for a restart limit that growth.
+the size of the data. Memory and the counted work limit that growth. If applying the log has taken
+longer than restoring the snapshot would, the bound falls again, so that a restart stays quick. It
+falls at most so far that snapshots are twice as frequent, which protects the disk.
 
 A snapshot is *late* if the node has postponed it while catching up. Until that snapshot is durable,
 another restart would repeat the whole replay. So its parts are larger whenever no entries wait.
@@ -31,9 +33,12 @@ _HURRY_FACTOR: Final = 8
 ENTRY_MEMORY_BYTES: Final = 140
 """An entry takes this much more in memory than on disk."""
 _SNAPSHOT_BYTES_PER_REPLAY_STEP: Final = 32
-"""At this ratio, replaying the log takes half as long as restoring a snapshot of short keys."""
 _LEAST_REPLAY_STEPS: Final = 30_000_000
-"""This much replay, about 10 s, is acceptable after a snapshot of any size."""
+"""The bound grows until the log holds this much work, or more after a very large snapshot."""
+_RESTORED_BYTES_PER_US: Final = 100
+"""The speed of restoring a snapshot of short keys."""
+_LEAST_REPLAY_US: Final = 2_500_000
+"""A shorter replay is not worth an early snapshot. Staggering lowers this to 2 s."""
 
 
 class _Walk:
@@ -57,6 +62,7 @@ class SnapshotTaker:
         self._applied_entries = 0
         self._applied_bytes = 0
         self._applied_steps = 0
+        self._applied_us = 0
         self._delay_us = 0
         self.priority_until = 0
         """No long task should start before this time."""
@@ -80,6 +86,10 @@ class SnapshotTaker:
         self._applied_entries += 1
         self._applied_bytes += entry_bytes(entry)
         self._applied_steps += steps
+
+    def record_work(self, cpu_us: int) -> None:
+        """Counts the CPU time of applying entries, which a replay would take again."""
+        self._applied_us += cpu_us
 
     def record_delay(self, duration_us: int, now: int) -> None:
         """Records how long a command ran, during which no part could be taken."""
@@ -121,12 +131,21 @@ class SnapshotTaker:
             return False
         if self._applied_steps > self._settings.max_work_steps:
             return True
-        return raft_state_bytes > least and (
+        return raft_state_bytes > least // 2 and (
             raft_state_bytes > self._bound(raft_state_bytes, snapshot_bytes)
         )
 
     def _bound(self, raft_state_bytes: int, snapshot_bytes: int) -> int:
         """Returns the size at which a log with entries like the present ones needs a snapshot."""
+        settings, bound = self._settings, self._grown_bound(raft_state_bytes, snapshot_bytes)
+        if settings.large_snapshot_bytes is None or settings.max_extra_bytes is None:
+            return bound
+        replay_us = max(_LEAST_REPLAY_US, snapshot_bytes // _RESTORED_BYTES_PER_US)
+        if self._applied_us <= replay_us * settings.max_raft_state / settings.large_snapshot_bytes:
+            return bound
+        return (bound + settings.trailing_bytes) // 2  # the trailing bytes outlast each snapshot
+
+    def _grown_bound(self, raft_state_bytes: int, snapshot_bytes: int) -> int:
         settings, entries = self._settings, self._applied_entries
         least, large = settings.max_raft_state, settings.large_snapshot_bytes
         if large is None or self._pressure.is_scarce:
@@ -178,13 +197,15 @@ class SnapshotTaker:
 
     def begin(self, metadata: SnapshotMetadata, sections: Iterator[bytes]) -> None:
         self._is_wanted = False
-        self._applied_entries = self._applied_bytes = self._applied_steps = self._delay_us = 0
+        self._applied_entries = self._applied_bytes = self._applied_steps = self._applied_us = 0
+        self._delay_us = 0
         self._walk = _Walk(metadata, sections)
 
     def abandon(self) -> None:
         """Drops the current snapshot, because a newer one was received."""
         self._walk, self._is_late = None, False
-        self._applied_entries = self._applied_bytes = self._applied_steps = self.priority_until = 0
+        self._applied_entries = self._applied_bytes = self._applied_steps = self._applied_us = 0
+        self.priority_until = 0
         self.has_failed, self.refusal = False, ""
 
     def yield_to_digest(self) -> None:

@@ -16,7 +16,9 @@ from quorate.slices import Slicer, SliceTimer
 class Tasks:
     """Runs one task at a time on the state."""
 
-    def __init__(self, timer: SliceTimer | None, taker: SnapshotTaker) -> None:
+    def __init__(
+        self, timer: SliceTimer | None, taker: SnapshotTaker, read_cpu_us: Callable[[], int]
+    ) -> None:
         self.is_busy = False
         """Whether a task is paused, or the state is discarded; read-only."""
         self.lacks_state = False
@@ -32,6 +34,7 @@ class Tasks:
         self.timer = timer
         self._slicer = Slicer(timer)
         self._taker = taker
+        self._read_cpu_us = read_cpu_us
         self._is_read = False
         self._entries_wait = False
         self._reads_wait = False
@@ -44,7 +47,10 @@ class Tasks:
         if not self.is_paused:
             return
         self.is_busy = False  # the task itself may use the state
+        began_us = self._read_cpu_us()
         self._slicer.resume()
+        if not self._is_read:
+            self._taker.record_work(self._read_cpu_us() - began_us)
         self.is_busy, self.paused_at = self._slicer.is_paused or self.lacks_state, now
         if not self.is_busy:
             self._entries_wait, self._reads_wait = True, self._is_read or self.are_held
@@ -84,8 +90,9 @@ class Tasks:
 
     def apply(self, task: Callable[[], None], now: int) -> None:
         """Runs a task that applies entries, until it finishes or pauses."""
-        self._is_read = False
+        self._is_read, began_us = False, self._read_cpu_us()
         self._run(task, now)
+        self._taker.record_work(self._read_cpu_us() - began_us)
 
     def read(self, task: Callable[[], None], now: int) -> None:
         """Runs a read task, until it finishes or pauses."""

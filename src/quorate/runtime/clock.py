@@ -12,6 +12,11 @@ def monotonic_us() -> int:
     return time.monotonic_ns() // 1000
 
 
+def thread_cpu_us() -> int:
+    """Returns how much CPU time the calling thread has used, in microseconds."""
+    return time.thread_time_ns() // 1000
+
+
 def suspended_ms() -> int:
     """Returns how long this machine has been suspended in all. The monotonic clock omits that."""
     clock = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # on macOS, the latter counts it

@@ -147,3 +147,22 @@ def test_leader_in_its_replay_stays_until_a_follower_has_ended_its_own():
     assert (cluster.leader, elected.node.raft.current_term) == (elected, term + 1)
     cluster.wait(2)
     assert (cluster.leader, other.node.raft.current_term) == (other, term + 2)
+
+
+def test_nodes_that_all_load_their_snapshots_keep_one_leader():
+    """Each took itself to be far behind the others, and passed the leadership on."""
+    cluster = SlowCluster(snapshots=SnapshotSettings(max_raft_state=20_000))
+    write_for(cluster, 5, 5_000)
+    for server in cluster.up:
+        cluster.reboot(server)
+        server.snapshots_are_stalled = True
+    cluster.wait(3)
+    term = cluster.leader.node.raft.current_term
+    cluster.wait(20)
+    assert all(server.node.replica.is_restoring for server in cluster.up)
+    assert cluster.leader.node.raft.current_term == term
+    first = cluster.followers[0]
+    first.snapshots_are_stalled = False
+    cluster.wait(1)
+    assert (cluster.leader, first.node.raft.current_term) == (first, term + 1)
+    assert cluster.ask(first, "INCR", "n") == 1

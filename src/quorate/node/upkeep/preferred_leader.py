@@ -7,7 +7,7 @@ passed every check throughout a waiting period, called the member's *wait*.
 **No flapping.** Each transfer attempt doubles that member's wait, regardless of why its leadership
 later ends or never starts. The attempt is written to the log right before the transfer, so the
 successor has the entry and later leaders know the count. The count is reset once the member has led
-a single term for as long as the longest wait.
+a single term for as long as the longest wait, or hands over for a class's snapshot or digest.
 
 **Suspensions.** The preference is suspended after a manual transfer to another member, while
 members run different releases (an upgrade restarts the leader last), and while replicas differ
@@ -102,6 +102,11 @@ class PreferredLeader(NodePart):
             self._check_is_current()
             until_ms = self._raft.time_ms(now) + SUSPENSION_WAITS * self._wait_us(0) // 1000
             self._propose(replace(preference, suspended_until_ms=until_ms), now)
+
+    def excuse(self, now: int) -> None:
+        """Resets this leader's count before a transfer that is no sign of bad health."""
+        if self._is_current and self._latest.attempts.get(self._raft.me):
+            self._log_attempts(self._raft.me, 0, now)
 
     def _check_is_current(self) -> None:
         if not self._is_current:

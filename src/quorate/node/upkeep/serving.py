@@ -14,12 +14,6 @@ A slow probe is tolerated while the node makes progress, but not once the node i
 (`replica.pace`). That check does not depend on requests, because subscribers, caching clients and
 blocked clients send none.
 
-**Transferring leadership.** All writes wait for a leader that has a backlog. So a leader transfers
-leadership when it is far behind, and immediately if it was elected while replaying its log. Its lag
-behind the majority would not reveal the second case: with the old leader gone, the new one may be
-part of every majority. A leader also transfers leadership if its entries have to wait for memory
-(`replica.pressure`).
-
 **Shedding clients** (`Shedding`). Most clients choose a node only when they connect, and keep the
 connection whatever errors they get. So when the node stops serving, it closes each existing
 connection. It first waits until all of that connection's commands are answered, because many
@@ -57,6 +51,12 @@ GRACE_US: Final = 1_000_000
 """A connection opened during shedding is closed after a data command once it is this old."""
 UNCONFIRMED_GRACE_US: Final = 15_000_000
 """Replaces `GRACE_US` while reads time out: all nodes may be down, and reconnecting is useless."""
+
+
+def patience_us(parts: NodeParts) -> int:
+    """Returns the longest wait that a command's timeout or an election explains."""
+    election_us = ELECTION_TIMEOUTS * parts.settings.raft.election_timeout_us
+    return max(parts.limits.command_timeout_us, election_us)
 
 
 class Serving(NodePart):
@@ -165,8 +165,7 @@ class ServingWatch(NodePart):
         self._serving = parts.get(Serving)
         self._state = self._serving.state
         command_timeout_us = parts.limits.command_timeout_us
-        election_us = ELECTION_TIMEOUTS * parts.settings.raft.election_timeout_us
-        self._timeout_us = max(command_timeout_us, election_us)
+        self._timeout_us = patience_us(parts)
         self._probe_us = command_timeout_us // 2  # probe before a timeout removes the request
         self._probe = 0  # the ticket of the read under way
         self._check_at = 0  # while there is a leader, nothing is checked before this time
@@ -174,19 +173,14 @@ class ServingWatch(NodePart):
         self._served_at = 0
         self._probed_at = 0
         self._fails_at = 0
-        self._next_handover_at = 0
         if not self._serving.may_shed:
             self.sleep()
 
     def advance(self, turn: Turn) -> None:
         now, replica = turn.now, self._replica
-        if replica.state.last_applied_term < replica.raft.current_term:
-            self._hand_over(replica.successor_without_backlog(now), now)
         if now < self._check_at and replica.raft.leader is not None:
             return
         self._state.is_far_behind = replica.pace.is_far_behind
-        if self._state.is_far_behind or replica.pressure.is_exhausted:
-            self._hand_over(replica.successor(now), now)
         due = self._check(now)
         self.set_timer(due)
         self._check_at = min(now + CHECK_PERIOD_US, due or now + CHECK_PERIOD_US)
@@ -222,12 +216,6 @@ class ServingWatch(NodePart):
         self._probe, self._doubted_at, self._state.is_unconfirmed = 0, None, False
         self._served_at = self._check_at = now
         self._replica.pace.note_confirmed_read()
-
-    def _hand_over(self, successor: NodeId | None, now: int) -> None:
-        if successor is None or now < self._next_handover_at:
-            return
-        if self._replica.transfer_leadership(successor, now):
-            self._next_handover_at = now + self._timeout_us
 
     def _probe_if_due(self, now: int) -> int | None:
         oldest: int | None = None

@@ -279,20 +279,22 @@ class Leader:
         prompt = [node for node in able if not self._lags_in_applying(self.progress[node])]
         return max(prompt or able, key=self.match_index_of, default=None)
 
-    def successor_without_backlog(self, now: int, *, applied_index: int) -> NodeId | None:
-        """Returns a healthy voter without a backlog from earlier terms, if this leader has one.
+    def successor_ahead(self, now: int, *, applied_index: int) -> NodeId | None:
+        """Returns the healthy voter that has applied the most, if that is more than this leader.
 
-        The voter must have applied more than this leader. Otherwise, servers that are all replaying
-        their logs would pass leadership back and forth.
+        It must have reached this term. An earlier index proves nothing, because a server reports
+        its snapshot's index while it is still restoring that.
         """
-        last = self._last_index_at_election
-        if not self._is_backlog(first=applied_index + 1, last=last):
-            return None
-        for node in self._possible_successors(now):
-            reached = self.progress[node].applied_index
-            if reached > applied_index and not self._is_backlog(first=reached + 1, last=last):
-                return node
-        return None
+        reached = {
+            node: self.progress[node].applied_index for node in self._possible_successors(now)
+        }
+        best = max(reached, key=reached.__getitem__, default=None)
+        least = max(applied_index, self._last_index_at_election)
+        return best if best is not None and reached[best] > least else None
+
+    def has_old_backlog(self, *, applied_index: int) -> bool:
+        """Whether the unapplied entries of earlier terms span an election timeout."""
+        return self._is_backlog(first=applied_index + 1, last=self._last_index_at_election)
 
     def _possible_successors(self, now: int) -> list[NodeId]:
         return [

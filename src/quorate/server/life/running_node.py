@@ -22,7 +22,7 @@ from quorate.node.node import Node
 from quorate.node.service import Service
 from quorate.protocol.addresses import parse_address
 from quorate.protocol.status import NodeInfo
-from quorate.runtime.clock import SliceClock, monotonic_us, wall_clock_ms
+from quorate.runtime.clock import SliceClock, monotonic_us, thread_cpu_us, wall_clock_ms
 from quorate.runtime.files.directories import FreeSpace
 from quorate.runtime.process import (
     find_platform,
@@ -169,6 +169,7 @@ class RunningNode:
             unix_socket="" if config.unix_socket is None else config.unix_socket.path,
             read_monotonic_us=monotonic_us,
             read_wall_clock_ms=wall_clock_ms,
+            read_cpu_us=thread_cpu_us,
             measure_memory=resident_bytes,
             measure_free_space=FreeSpace(config.data_dir).read,
             measure_peak_memory=peak_resident_bytes,
