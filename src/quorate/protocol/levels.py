@@ -151,3 +151,5 @@ class Since:
     """Feeds, and writes that reply with stored values, need the right to read those values."""
     LASTING_LOCKS: Final = 11
     """Flushes and swaps leave locks and the positions of feed consumers in their database."""
+    PACKED_DEADLINES: Final = 11
+    """A small hash is packed even if some of its fields expire."""

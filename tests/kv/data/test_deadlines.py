@@ -10,6 +10,15 @@ from quorate.defragmentation import Mover
 from quorate.kv.data.deadlines import NEVER, Deadlines, key_of
 from quorate.kv.data.keyspace import Keyspace
 
+
+def load_as_sample(deadlines, deadline_ms, key):
+    deadlines.load(deadline_ms, key, 0)
+
+
+def load_as_later_key(deadlines, deadline_ms, key):
+    deadlines.load(deadline_ms, key, 2**31)
+
+
 times = st.integers(1, 20) | st.integers(1, NEVER - 1)
 
 
@@ -38,7 +47,7 @@ def test_deadlines_are_like_a_sorted_list(by_key, now_ms, count):
 
 
 @pytest.mark.parametrize("distinct_times", [1, 7, 10**9])
-@pytest.mark.parametrize("add", [Deadlines.add, Deadlines.load])
+@pytest.mark.parametrize("add", [Deadlines.add, load_as_sample, load_as_later_key])
 @pytest.mark.parametrize("removed_percent", [0, 25])
 @pytest.mark.long
 def test_many_deadlines_are_like_a_sorted_list(distinct_times, add, removed_percent):
@@ -71,7 +80,9 @@ def test_renewed_deadlines_stay_in_order(keys, writes_per_ms):
         if key in by_key:
             assert deadlines.remove(by_key.pop(key), key) == key
         by_key[key] = write // writes_per_ms + random.choice([1, 2, 2, 2])
-        random.choice([deadlines.add, deadlines.load])(by_key[key], key)
+        random.choice([Deadlines.add, load_as_sample, load_as_later_key])(
+            deadlines, by_key[key], key
+        )
         if write % min(2 * keys, 2_999) == 0:
             assert deadlines.first_ms == min(by_key.values())
             ordered = sorted(sorted(by_key), key=by_key.get)

@@ -220,8 +220,8 @@ def unkept_writes(model):
 @pytest.mark.parametrize(
     "upgrades",
     [
-        {3: 10},
-        {140: 9, 460: 10},
+        {3: 11},
+        {140: 9, 460: 10, 240: 11},
         pytest.param({600: 9}, marks=pytest.mark.soak),
         pytest.param({240: 10}, marks=pytest.mark.soak),
     ],
@@ -286,7 +286,7 @@ def test_packed_format_is_fixed():
 
 @pytest.mark.parametrize(
     "header",
-    [(1, 1, False, b"\2a"), (1, 0, False, b""), (4, 1, False, b"\1a"), (1, 9, True, b"\1a"), (1,)],
+    [(1, 1, False, b"\2a"), (1, 0, False, b""), (5, 1, False, b"\1a"), (1, 9, True, b"\1a"), (1,)],
 )
 def test_malformed_packed_part_is_rejected(header):
     section = msgspec.msgpack.encode((100, 0, 0, [(b"key", (-3, *header), 0)]))
@@ -324,7 +324,7 @@ def test_collection_near_a_limit_is_not_converted_back_and_forth(
 
 @pytest.mark.parametrize(("fields", "writes"), [(32, 0), (33, 33), (250, 250)])
 def test_hash_is_packed_only_long_after_a_command_has_removed_its_last_deadline(fields, writes):
-    server = Server()
+    server = Server(10)
     server.write("HSET", "key", *range(2 * fields))
     server.write("HEXPIRE", "key", 600, "FIELDS", 1, 0)
     server.write("HSET", "key", 0, 1)
@@ -336,7 +336,7 @@ def test_hash_is_packed_only_long_after_a_command_has_removed_its_last_deadline(
 
 
 def test_hash_is_packed_when_its_last_deadline_passes():
-    server = Server()
+    server = Server(10)
     server.write("HSET", "key", *range(500))
     server.write("HPEXPIRE", "key", 5, "FIELDS", 1, 0)
     server.now_ms += 5

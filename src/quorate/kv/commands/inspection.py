@@ -71,7 +71,7 @@ def _encoding(value: Value) -> bytes:
         return large
     if max(map(len, arguments)) > _MAX_LISTPACK_VALUE:
         return large
-    return b"listpackex" if isinstance(value, Hash) and value.deadlines is not None else b"listpack"
+    return b"listpackex" if isinstance(value, Hash) and value.has_deadlines else b"listpack"
 
 
 @INSPECTION.command(

@@ -31,6 +31,8 @@ from quorate.kv.data.packing import (
     Ledger,
     Stored,
     deadline_bytes,
+    field_deadline_of,
+    hash_in,
     moved,
     size_of,
     unpacked_form,
@@ -266,10 +268,14 @@ class Database:
         stored: Stored = kept if deadline_ms is None else Expiring(kept, deadline_ms)
         self._values.set(key, stored)
         self._grow(size_of(key, stored, self._ledger.level))
-        if isinstance(value, Hash) and value.deadlines is not None:
-            value.counted_deadline_ms = value.next_deadline_ms
-            self._field_deadlines.add(value.counted_deadline_ms, key)
-            self._clock.next_ms = min(self._clock.next_ms, value.counted_deadline_ms)
+        if isinstance(kept, Hash):
+            kept.counted_deadline_ms = kept.next_deadline_ms
+        self._index_fields(key, kept)
+
+    def _index_fields(self, key: bytes, kept: Kept) -> None:
+        if deadline_ms := field_deadline_of(kept):
+            self._field_deadlines.add(deadline_ms, key)
+            self._clock.next_ms = min(self._clock.next_ms, deadline_ms)
 
     def _move_deadline(self, key: bytes, old: Stored | None, deadline_ms: int | None) -> None:
         if type(old) is Expiring:
@@ -309,11 +315,11 @@ class Database:
         """Does what `_forget` does, but keeps the deadline of the key."""
         self._grow(-size_of(key, old, self._ledger.level))
         value = old.value if type(old) is Expiring else old
+        if deadline_ms := field_deadline_of(value):
+            self._field_deadlines.remove(deadline_ms, key)
         if not isinstance(value, Collection):
             return
-        if value.counted_deadline_ms:
-            self._field_deadlines.remove(value.counted_deadline_ms, key)
-            value.counted_deadline_ms = 0
+        value.counted_deadline_ms = 0
         if value is not used_again:
             if isinstance(value, Hash) and value.is_hashed:
                 self._note_change(key)  # even on expiry, as level 2 requires
@@ -496,16 +502,15 @@ class Database:
         stored = self._values.get(key)
         if stored is None or not self._exists(stored):
             return False
-        return type(stored) is Expiring or (
-            isinstance(stored, Hash) and stored.deadlines is not None
-        )
+        return type(stored) is Expiring or field_deadline_of(stored) > 0
 
     def _exists(self, stored: Stored) -> bool:
         now_ms = self._clock.now_ms
         if type(stored) is Expiring:
             return stored.deadline_ms > now_ms and self._exists(stored.value)
-        if isinstance(stored, Hash) and 0 < stored.counted_deadline_ms <= now_ms:
-            return stored.expired_at(now_ms) < len(stored)
+        if 0 < field_deadline_of(stored) <= now_ms:
+            fields = hash_in(stored)
+            return fields.expired_at(now_ms) < len(fields)
         return True
 
     # ------------------------------------------------------------------ for the journal
@@ -617,11 +622,12 @@ class Database:
     def is_overdue(self, key: bytes, date_ms: int) -> bool:
         """Whether a key or one of its fields expires after the last entry, but by this time."""
         stored, now_ms = self._values.get(key), self._clock.now_ms
-        if type(stored) is Expiring:
-            if stored.deadline_ms <= date_ms:
-                return stored.deadline_ms > now_ms
-            stored = stored.value
-        return isinstance(stored, Hash) and stored.expired_at(date_ms) > stored.expired_at(now_ms)
+        if type(stored) is Expiring and stored.deadline_ms <= date_ms:
+            return stored.deadline_ms > now_ms
+        if not 0 < field_deadline_of(stored) <= date_ms:
+            return False
+        fields = hash_in(stored)
+        return fields.expired_at(date_ms) > fields.expired_at(now_ms)
 
     def has_overdue(self, date_ms: int) -> bool:
         """Whether `is_overdue` may be true for any key."""
@@ -636,16 +642,20 @@ class Database:
         while freed < count and self._field_deadlines.first_ms <= now_ms:
             key = key_of(self._field_deadlines.at(0))
             stored = self._values.get(key)
-            fields = stored.value if type(stored) is Expiring else stored
-            assert isinstance(fields, Hash)
-            if fields.expired_at(now_ms) == len(fields):
+            fields = hash_in(stored)
+            is_packed = fields.is_temporary  # `_store` would take it for a new key's value
+            if fields.expired_at(now_ms) == len(fields) or (is_packed and self.kept(key) is None):
                 uncounted += len(fields) - 1
                 self.delete(key)
                 freed += 1
             else:
                 self.prepare_change(key, fields)
                 freed += fields.free_expired(now_ms, count - freed)
-                if self._ledger.level >= Since.EARLY_PACKING and self._packs(fields):
+                if (
+                    not is_packed
+                    and self._ledger.level >= Since.EARLY_PACKING
+                    and self._packs(fields)
+                ):
                     packing = min(count - freed, len(fields) // _PACKED_PER_FREED)
                     freed, uncounted = freed + packing, uncounted - packing
                 self._store(key, fields)
@@ -734,10 +744,10 @@ class Database:
             for key, stored in bucket.items():
                 if type(stored) is Expiring:
                     self._deadlines.share(stored.deadline_ms, key)
-                if (value := _collection_in(stored)) is not None:
+                if deadline_ms := field_deadline_of(stored):
+                    self._field_deadlines.share(deadline_ms, key)
+                if _collection_in(stored) is not None:
                     keys.append(key)
-                    if value.counted_deadline_ms:
-                        self._field_deadlines.share(value.counted_deadline_ms, key)
             yield
             for key in keys:
                 yield from self._move_collection(key, mover)
@@ -785,8 +795,9 @@ class Database:
             self._forget(key, old)
         self._note_new(key)
         if deadline_ms:
-            self._deadlines.load(deadline_ms, key)
+            self._deadlines.load(deadline_ms, key, self._values.hash_of(key))
             self._clock.next_ms = min(self._clock.next_ms, deadline_ms)
+        self._index_fields(key, value)
         self._grow(size_of(key, stored, self._ledger.level))
 
     def restore_part(

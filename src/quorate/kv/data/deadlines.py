@@ -8,6 +8,7 @@ concatenated into one string, which eviction stores as its clock hand.
 """
 
 from array import array
+from bisect import bisect_left
 from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final
@@ -15,7 +16,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from quorate.defragmentation import Mover
-from quorate.kv.data.types.sorted_order import Chunks, count_less
+from quorate.kv.data.types.sorted_order import LONGEST_CHUNK, Chunks, count_less
 from quorate.protocol.integers import MAX_INTEGER, fits_64_bits
 
 NEVER: Final = 2**63
@@ -23,6 +24,9 @@ NEVER: Final = 2**63
 
 _TIME_BYTES: Final = 8
 _SAMPLES: Final = 16
+_SAMPLE_END: Final = 2**32 // 32
+_LONGEST_SAMPLED_CHUNK: Final = 24
+"""With 32 times as many keys, nearly all such chunks have an ordinary length."""
 
 
 class Clock:
@@ -129,20 +133,34 @@ class Deadlines(Chunks):
         if deadline_ms == self._latest_ms:
             self._latest_count = 0
 
-    def load(self, deadline_ms: int, key: bytes) -> None:
-        """Does what `add` does, faster if millions of keys arrive in random order.
+    def load(self, deadline_ms: int, key: bytes, key_hash: int) -> None:
+        """Does what `add` does, faster if millions of keys arrive in the order of their hashes.
 
-        A search within a chunk would miss the CPU's caches at every step. So an inner chunk keeps
-        only its last key in place, and is sorted when it is split or read.
+        The first keys are a random sample of all deadlines. They are cut into tiny chunks, which
+        the other keys fill up, so that few chunks have to be split later. An inner chunk keeps only
+        its last key in place, and is sorted when it is split or read.
         """
-        number = self._chunk_for(deadline_ms, key) if len(self) else 0
-        if not 0 < number < len(self._chunks) - 1:
+        last = len(self._chunks) - 1
+        if last < 0:
             self.add(deadline_ms, key)
             return
-        self._insert(number, -1, deadline_ms, key)
-        self._is_sorted[number] = False
+        number = bisect_left(self._last_times, deadline_ms)
+        if number >= last or self._last_times[number] == deadline_ms:
+            number = self._chunk_for(deadline_ms, key)
+        self._latest_count = 0
+        if 0 < number < last:
+            self._insert(number, -1, deadline_ms, key)
+            self._is_sorted[number] = False
+        else:
+            self._insert(number, self._find(deadline_ms, key)[1], deadline_ms, key)
+            self._note_first()
+            self._note_last(number)
         self.key_bytes += len(key)
-        self._note_change(number, 1)
+        self._length += 1
+        self._sums.clear()
+        length = len(self._chunks[number])
+        if length > (_LONGEST_SAMPLED_CHUNK if key_hash < _SAMPLE_END else LONGEST_CHUNK):
+            self._regroup(number, number + 1, [0, length // 2, length])
 
     def remove(self, deadline_ms: int, key: bytes) -> bytes:
         """Removes a key that has this deadline. Returns the key object that the index held."""

@@ -15,7 +15,16 @@ from quorate.defragmentation import LONGEST_MOVED_BYTES, Mover
 from quorate.kv.data.types.collection import Collection
 from quorate.kv.data.types.hash_value import Hash
 from quorate.kv.data.types.list_value import List
-from quorate.kv.data.types.packed import HASH, LIST, PACKED_BYTES, SET, Packed, moved_packed
+from quorate.kv.data.types.packed import (
+    EXPIRING_HASH,
+    HASH,
+    LIST,
+    PACKED_BYTES,
+    SET,
+    Packed,
+    first_deadline_ms,
+    moved_packed,
+)
 from quorate.kv.data.types.set_value import Set
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.untracked import untracked_class
@@ -71,6 +80,22 @@ def with_deadline(stored: Stored) -> tuple[Kept, int]:
     return (stored.value, stored.deadline_ms) if type(stored) is Expiring else (stored, 0)
 
 
+def field_deadline_of(stored: Stored | None) -> int:
+    """Returns the deadline under which a hash with expiring fields is indexed; otherwise 0."""
+    kept = stored.value if type(stored) is Expiring else stored
+    if type(kept) is Packed:
+        return first_deadline_ms(kept)
+    return kept.counted_deadline_ms if isinstance(kept, Collection) else 0
+
+
+def hash_in(stored: Stored | None) -> Hash:
+    """Returns the hash for which `field_deadline_of` has returned a deadline."""
+    assert stored is not None
+    fields = value_of(with_deadline(stored)[0])
+    assert isinstance(fields, Hash)
+    return fields
+
+
 def unpacked_form(value: Collection, level: int) -> Kept:
     """Returns the stored form of a collection that is not to be packed, and records its size.
 
@@ -102,7 +127,7 @@ def value_of(kept: Kept) -> Value:
 def collection_of(packed: Packed) -> Collection:
     """Returns a temporary object for one command."""
     layout = packed.layout
-    if layout is HASH:
+    if layout is HASH or layout is EXPIRING_HASH:
         return Hash(packed)
     if layout is LIST:
         return List(packed)

@@ -149,10 +149,13 @@ class Context:
         """
         if value.is_temporary and len(value):
             self.spend(PACKING_STEPS * len(value))
-            growth = value.size - value.content_bytes
-            if self.admission is not None:
-                self.admission.check_unpacking(growth)
-            self.check_growth(growth)
+            self.check_conversion(value.size - value.content_bytes)
+
+    def check_conversion(self, growth: int) -> None:
+        """Rejects the command if a collection would not fit in a form that is this much larger."""
+        if self.admission is not None:
+            self.admission.check_unpacking(growth)
+        self.check_growth(growth)
 
     def check_move(self, target: Collection, member: bytes) -> None:
         """Calls `check_unpacking` if one more member is too much for a packed collection."""

@@ -71,7 +71,7 @@ def _payload(context: Context, value: Value) -> bytes:
         payload = writer.dump_sorted_set(len(names), ((each, value.score(each)) for each in names))
     else:
         assert isinstance(value, Hash)
-        context.spend(_STRING_STEPS * len(value) * (1 if value.deadlines is None else 3))
+        context.spend(_STRING_STEPS * len(value) * (3 if value.has_deadlines else 1))
         names = all_members(context, value)
         payload = _hash_payload(context, value, names)
     release(names)
@@ -84,7 +84,7 @@ def _hash_payload(context: Context, fields: Hash, names: list[bytes]) -> bytes:
         return None if deadline_ms is None else context.keyspace.clock.date_of(deadline_ms)
 
     earliest: list[int] = []
-    for part in in_parts(names if fields.deadlines is not None else []):
+    for part in in_parts(names if fields.has_deadlines else []):
         earliest += sorted(ms for ms in map(date_of, part) if ms is not None)[:1]
     triples = ((name, fields.get(name) or b"", date_of(name)) for name in names)
     return writer.dump_hash(len(names), triples, min(earliest, default=None))

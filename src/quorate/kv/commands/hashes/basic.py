@@ -50,7 +50,7 @@ _SHORT_PAIRS_BYTES: Final = 512
 
 def _pay_for_fields(context: Context, fields: Hash, count: int, length: int) -> None:
     """Charges for setting or removing `count` fields whose names total `length` bytes."""
-    steps = _CHANGE_STEPS if fields.deadlines is None else _CHANGE_STEPS + _DEADLINE_STEPS
+    steps = _CHANGE_STEPS + _DEADLINE_STEPS if fields.has_deadlines else _CHANGE_STEPS
     context.spend(steps * count)
     pay_for_changes(context, fields, count, length)
 
@@ -112,7 +112,7 @@ def _set_pairs(context: Context, key: bytes, pairs: tuple[bytes, ...]) -> int:
     for part in string_parts(pairs):
         for position in range(0, len(part), 2):
             field = part[position]
-            if fields.deadlines is not None:
+            if fields.has_deadlines:
                 free_if_expired(context, key, fields, field)
                 fields.set_deadline(field, None)
             added += fields.set(field, part[position + 1]) is None
@@ -224,7 +224,7 @@ def _store(
     pair = [field, value]
     prepare_pairs(context, fields, pair, checked_length(context, pair))
     context.database.prepare_change(key, fields)
-    if fields.deadlines is not None:
+    if fields.has_deadlines:
         free_if_expired(context, key, fields, field)
     fields.set(field, value)
     context.database.update(key, fields)
@@ -314,7 +314,7 @@ def _values(context: Context, fields: Hash, names: list[bytes], *, has_names: bo
 
 def _all_values(context: Context, key: bytes, *, has_names: bool) -> list[bytes]:
     fields = context.collection(key, Hash)
-    if not fields.is_temporary:
+    if not fields.is_temporary or fields.expired_at(context.keyspace.clock.now_ms):
         return _values(context, fields, all_members(context, fields), has_names=has_names)
     context.spend(2 * REPLY_STEPS * len(fields))
     return checked(context, fields.pairs() if has_names else fields.pairs()[1::2])

@@ -9,6 +9,7 @@ from quorate.kv.commands.members import check_additions, pay_for_changes
 from quorate.kv.data.events.notifier import EventClass
 from quorate.kv.data.types.collection import total_length
 from quorate.kv.data.types.hash_value import Hash
+from quorate.kv.data.types.packed import DEADLINE_BYTES
 from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.definitions.context import Context
 from quorate.kv.definitions.definition import Family
@@ -16,6 +17,7 @@ from quorate.kv.definitions.parsing import parse_at_least
 from quorate.kv.definitions.syntax import parse_integer
 from quorate.kv.errors import RefusedError
 from quorate.kv.parts import string_parts
+from quorate.protocol.levels import Since
 from quorate.protocol.replies import Reply
 
 FIELD_EXPIRY = Family("hash")
@@ -121,6 +123,10 @@ def _is_met(condition: bytes, old_ms: int, new_ms: int) -> bool:
 
 def check_deadline_room(context: Context, fields: Hash, names: tuple[bytes, ...]) -> None:
     """Rejects the command if deadlines for these fields would not fit in memory."""
+    if fields.is_temporary and context.level >= Since.PACKED_DEADLINES:
+        if not fields.has_deadlines:
+            context.check_conversion(DEADLINE_BYTES * (len(fields) + 1))
+        return
     context.check_unpacking(fields)
     if context.keyspace.max_memory:
         existing = [name for name in each_name(names) if fields.get(name) is not None]

@@ -200,7 +200,7 @@ def _set_pairs(context: Context, key: bytes, fields: Hash, call: _Call) -> None:
     for part in string_parts(call.items):
         for position in range(0, len(part), 2):
             name = part[position]
-            if fields.deadlines is not None:
+            if fields.has_deadlines:
                 free_if_expired(context, key, fields, name)
             fields.set(name, part[position + 1])
             if call.expiry != b"KEEPTTL":

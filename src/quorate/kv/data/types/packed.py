@@ -15,10 +15,15 @@ A member consists of one string, or of two in a hash. The data has up to four ar
 A lookup searches the fingerprints, and adds up lengths to find the candidate's *offset* in the
 data. Stored offsets would need two bytes each, and most of them would change with every write.
 
+A hash with expiring fields has the layout `EXPIRING_HASH` (since level 11). Its data is that of a
+hash, followed by each field's deadline and then the earliest one, as little-endian 64-bit numbers.
+Only the functions in the section on deadlines accept it.
+
 Snapshots contain the data as it is, and nodes compare it. So the format is fixed by level 9, and
 equal members in equal order always give equal data.
 """
 
+from array import array
 from typing import Final, final
 from zlib import adler32, crc32
 
@@ -31,6 +36,9 @@ MAX_PACKED_MEMBERS: Final = 512
 MAX_PACKED_BYTES: Final = 32 * 1024
 """The limit on the total length of all members and values. Scores do not count."""
 SCORE_BYTES: Final = 8
+DEADLINE_BYTES: Final = 8
+NO_DEADLINE: Final = 2**60
+"""Stands for the deadline of a field that does not expire."""
 PACKED_BYTES: Final = 48
 """The memory of a `Packed`, without its data."""
 
@@ -62,7 +70,8 @@ HASH: Final = Layout("hash", width=2)
 LIST: Final = Layout("list", has_names=False)
 SET: Final = Layout("set")
 SORTED_SET: Final = Layout("zset", score_bytes=SCORE_BYTES)
-LAYOUTS: Final = (HASH, LIST, SET, SORTED_SET)
+EXPIRING_HASH: Final = Layout("hash", width=2)
+LAYOUTS: Final = (HASH, LIST, SET, SORTED_SET, EXPIRING_HASH)
 """Snapshots identify a layout by its index here."""
 
 
@@ -123,6 +132,11 @@ def moved_packed(mover: Mover, packed: Packed) -> Packed:
 
 def is_valid(packed: Packed) -> bool:
     """Whether the lengths match the data, and the members fit. Fingerprints are not checked."""
+    if packed.layout is EXPIRING_HASH:
+        if len(packed.data) <= DEADLINE_BYTES * (int(packed.count) + 1):
+            return False
+        fields, times = split_deadlines(packed)
+        return is_valid(fields) and 0 < min(times) == first_deadline_ms(packed) < NO_DEADLINE
     lows, highs, content = _areas(packed)
     data = packed.data
     return (
@@ -130,6 +144,33 @@ def is_valid(packed: Packed) -> bool:
         and fits(packed.count, content_bytes_of(packed))
         and content + sum(data[lows:highs]) + (sum(data[highs:content]) << 8) == len(data)
     )
+
+
+# ---------------------------------------------------------------------- deadlines
+
+
+def with_deadlines(fields: Packed, times: array[int]) -> Packed:
+    """Adds the deadlines of a hash's fields, unless none of them expires."""
+    first_ms = min(times)
+    if first_ms == NO_DEADLINE:
+        return fields
+    data = b"".join([fields.data, times.tobytes(), first_ms.to_bytes(DEADLINE_BYTES, "little")])
+    return Packed(EXPIRING_HASH, data, fields.count, has_long=fields.has_long)
+
+
+def split_deadlines(packed: Packed) -> tuple[Packed, array[int]]:
+    """Reverses `with_deadlines`."""
+    data, end = packed.data, len(packed.data) - DEADLINE_BYTES
+    start = end - DEADLINE_BYTES * int(packed.count)
+    fields = Packed(HASH, data[:start], packed.count, has_long=packed.has_long)
+    return fields, array("Q", data[start:end])
+
+
+def first_deadline_ms(packed: Packed) -> int:
+    """Returns when the first field expires; 0 if none does, or if this is no hash."""
+    if packed.layout is not EXPIRING_HASH:
+        return 0
+    return int.from_bytes(packed.data[-DEADLINE_BYTES:], "little")
 
 
 # ---------------------------------------------------------------------- reading

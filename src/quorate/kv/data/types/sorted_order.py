@@ -13,7 +13,7 @@ from quorate.defragmentation import Mover
 from quorate.slices import in_parts, pause_point
 
 _CHUNK_ENTRIES: Final = 512
-_LONGEST_CHUNK: Final = 2 * _CHUNK_ENTRIES
+LONGEST_CHUNK: Final = 2 * _CHUNK_ENTRIES
 _SHORTEST_CHUNK: Final = _CHUNK_ENTRIES // 4
 """The minimum chunk length, unless there is only one chunk."""
 
@@ -82,7 +82,7 @@ class Chunks:
         """Counts the strings that a chunk has gained, and keeps its length within the bounds."""
         self._length += added
         length = len(self._chunks[number])
-        if length > _LONGEST_CHUNK:
+        if length > LONGEST_CHUNK:
             self._regroup(number, number + 1, [0, length // 2, length])
         elif length < _SHORTEST_CHUNK and len(self._chunks) > 1:
             number = max(0, number - 1)
