@@ -153,3 +153,5 @@ class Since:
     """Flushes and swaps leave locks and the positions of feed consumers in their database."""
     PACKED_DEADLINES: Final = 11
     """A small hash is packed even if some of its fields expire."""
+    KEPT_FUNCTIONS: Final = 11
+    """A call of a function that holds no state does not load its library, or pay for that."""

@@ -56,14 +56,14 @@ CHECKSUMS = {
 }
 PRICED_BY_FORMULA = {"libraries/cmsgpack", "libraries/json_decoder", "libraries/json_encoder"}
 """Their conversions may change, as long as results and prices stay."""
-FROM_LEVEL_8 = {"interface/frame"} | {
+FROM_LEVEL_8 = {"interface/frame", "interface/kept_functions"} | {
     f"limits/{name}" for name in ("collisions", "dead_keys", "level_8", "meter", "stacks")
 }
 """`test_formulas.py` checks what these and the current versions of the frozen files must keep."""
 
 FROZEN_BYTECODE = {6: 78363529, 7: 2601871276}
 """By level. Bytecode also contains the line numbers, the variable names and the chunk name."""
-CHANGEABLE_BYTECODE = {7: 2933618161, 8: 2853005880}
+CHANGEABLE_BYTECODE = {7: 2933618161, 8: 519480079}
 """The rest of each level. Update it only for a change that docs/internals/levels.md allows."""
 
 _TOKEN = re.compile(r"""--.*|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\w+|\S""")

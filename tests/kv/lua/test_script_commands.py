@@ -72,7 +72,7 @@ def test_library_has_server_while_it_loads_and_os_afterwards():
     assert "variable 'os'" in server.write("FUNCTION", "LOAD", f"{start}os.clock()").text
     body = "server.register_function('f', function() return server.call('ECHO', os.clock()) end)"
     server.write("FUNCTION", "LOAD", start + body)
-    assert 0 < float(server.write("FCALL", "f", 0)) < 0.001
+    assert 0 <= float(server.write("FCALL", "f", 0)) < 0.001
 
 
 def test_clock_shows_the_counted_work():

@@ -31,6 +31,8 @@ _LEAST_CACHE_BYTES: Final = 3 * 1024 * 1024
 """Room for the longest source, and for the scripts of several job libraries."""
 _SCRIPT_BYTES: Final = 400
 """The memory of a cached script without its source."""
+_COMPILED_SHARE: Final = 64
+"""Sources up to this part of `maxmemory` stay compiled, which takes five times their length."""
 MAX_FUNCTIONS: Final = 2_000
 MAX_LIBRARIES_BYTES: Final = 8 * 1024 * 1024
 
@@ -115,9 +117,13 @@ class ScriptStore:
         self.flush_scripts()
         self.end_recording()
 
-    def sandbox(self, level: int) -> Sandbox:
+    def sandbox(self, level: int, max_memory: int) -> Sandbox:
         """Returns the sandbox for a feature level. Sandboxes are not replicated state."""
-        return self._sandboxes[(level >= Since.WORK_CEILING) + (level >= Since.SCRIPT_FORMULAS)]
+        sandbox = self._sandboxes[(level >= Since.WORK_CEILING) + (level >= Since.SCRIPT_FORMULAS)]
+        evaluated, loaded = self._caches
+        size = evaluated.size + loaded.size + (MAX_LIBRARIES_BYTES if self.libraries else 0)
+        sandbox.allowed_bytes = min(size, max_memory // _COMPILED_SHARE) if max_memory else size
+        return sandbox
 
     def begin_recording(self) -> None:
         """Records all changes for `undo`, including changes of the order of eviction."""

@@ -81,7 +81,7 @@ LEVEL_7: Final = Rules(
 )
 LEVEL_8: Final = LEVEL_7._replace(
     first_files=("meter", *LEVEL_7.first_files[1:]),
-    interface_files=(*LEVEL_7.interface_files, "frame"),
+    interface_files=(*LEVEL_7.interface_files, "frame", "kept_functions"),
     last_files=(*LEVEL_7.last_files, "collisions", "dead_keys", "stacks", "level_8"),
     spare_compile_steps=LEVEL_7.max_compile_steps,
     prices_prefixes=True,

@@ -54,8 +54,11 @@ _MAX_CACHED_BYTES: Final = 8 * 1024 * 1024
 """The limit on the total size of cached sources.
 
 Long strings and comments take few steps to compile. Without this limit they would stay cached after
-their scripts were evicted.
+their scripts were evicted. The cache exceeds both limits as far as `Runtime.allowed_bytes` says.
 """
+_KEEPING_STEPS: Final = 2_000_000
+_KEEPING_BYTES: Final = 16 * 1024 * 1024
+"""A function is kept only if its library loads within these limits, which level 11 fixes."""
 _FREE_COMPILE_STEPS: Final = 200_000
 _UNTIDY_STEPS: Final = 200_000
 _LEVEL_6_BYTES: Final = 24 * 1024 * 1024
@@ -72,6 +75,15 @@ class Compiled:
         self.body = body
         self.steps = steps
         self.longest_code = longest_code
+        self.is_kept: dict[bytes, bool] = {}
+        """For each function of a library that was called; see `kept_functions.lua`."""
+
+
+class _KeepingHost(Host):
+    """The host for loading a library in order to keep one of its functions."""
+
+    def __init__(self) -> None:
+        self.steps, self.max_steps, self.max_bytes = 0, _KEEPING_STEPS, _KEEPING_BYTES
 
 
 def _no_attribute(*_: object) -> NoReturn:
@@ -82,6 +94,8 @@ class Runtime:
     """Runs one script at a time."""
 
     def __init__(self, rules: Rules, *, uses_native: bool) -> None:
+        self.allowed_bytes = 0
+        """Sources of this total length stay compiled, whatever the cache's other limits are."""
         self._lua = LuaRuntime(
             encoding=None,
             register_eval=False,
@@ -120,6 +134,7 @@ class Runtime:
             send, add_string = self._bridge.send, self._strings.add
             self._run = through_native(self._lua, sandbox, self._run, send, add_string)
         self._make_room_for_reply = sandbox[b"make_room_for_reply"]
+        self._reset_function = sandbox[b"reset_function"]
 
     def _make_room(self, size: int) -> bool:
         return bool(self._make_room_for_reply(size))
@@ -163,14 +178,35 @@ class Runtime:
         steps += (len(source) - len(text)) // BYTES_PER_UNIT
         self._cached_steps += steps
         self._cached_bytes += len(source)
-        while self._cache and (
-            self._cached_steps > _MAX_CACHED_STEPS or self._cached_bytes > _MAX_CACHED_BYTES
+        while (
+            self._cache
+            and self._cached_bytes > self.allowed_bytes
+            and (self._cached_steps > _MAX_CACHED_STEPS or self._cached_bytes > _MAX_CACHED_BYTES)
         ):
             oldest = next(iter(self._cache))
             self._cached_steps -= self._cache.pop(oldest).steps
             self._cached_bytes -= len(oldest[0])
         compiled = self._cache[source, is_library] = Compiled(body, steps, longest_code)
         return compiled
+
+    def call(
+        self, source: bytes, name: bytes, keys: list[bytes], arguments: list[bytes], host: Host
+    ) -> Reply:
+        """Calls a function, and loads its library only if the function cannot be kept."""
+        compiled = self.compile(source, is_library=True)
+        if name not in compiled.is_kept:
+            try:
+                compiled.is_kept[name] = (
+                    self.run(b"keep", source, name, [], [], _KeepingHost()) == 1
+                )
+            except LimitError:
+                compiled.is_kept[name] = False
+        if not compiled.is_kept[name]:
+            return self.run(b"call", source, name, keys, arguments, host)
+        try:
+            return self.run(b"call_kept", source, name, keys, arguments, host)
+        finally:
+            self._reset_function(compiled.body, name)
 
     def run(
         self,
@@ -186,7 +222,8 @@ class Runtime:
         if self._runs % _RUNS_PER_CHECK == 0:
             check_memory(SPARE_BYTES if self._counts_memory else _LEVEL_6_BYTES)
         first_steps = host.steps
-        if compiled.steps > _FREE_COMPILE_STEPS:  # few such texts fit the cache
+        is_kept = task == b"call_kept"
+        if compiled.steps > _FREE_COMPILE_STEPS and not is_kept:  # it may have left the cache
             host.steps += compiled.steps - _FREE_COMPILE_STEPS
         budget = bridge.open(host)
         try:

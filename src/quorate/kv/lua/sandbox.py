@@ -20,6 +20,8 @@ class Sandbox:
     """
 
     def __init__(self, rules: Rules, *, uses_native: bool = HAS_NATIVE) -> None:
+        self.allowed_bytes = 0
+        """Sources of this total length stay compiled."""
         self._rules = rules
         self._uses_native = uses_native
         self._made: Runtime | None = None
@@ -29,6 +31,7 @@ class Sandbox:
         """The runtime, created lazily so that a cluster without scripts needs no Lua state."""
         if self._made is None:
             self._made = Runtime(self._rules, uses_native=self._uses_native)
+        self._made.allowed_bytes = self.allowed_bytes
         return self._made
 
     def check(self, source: bytes, *, is_library: bool = False) -> int:
@@ -63,6 +66,14 @@ class Sandbox:
         keys: list[bytes],
         arguments: list[bytes],
         host: Host,
+        *,
+        may_keep: bool = False,
     ) -> Reply:
-        """Calls a function of a library, by the name that `inspect` has returned."""
+        """Calls a function of a library, by the name that `inspect` has returned.
+
+        Args:
+            may_keep: whether the function may be kept between calls (`kept_functions.lua`).
+        """
+        if may_keep:
+            return self._runtime.call(source, name, keys, arguments, host)
         return self._runtime.run(b"call", source, name, keys, arguments, host)

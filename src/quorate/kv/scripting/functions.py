@@ -60,11 +60,12 @@ def _fcall(
     library, function = found
     keys, arguments = split_keys(int(numkeys), rest)
     run = partial(
-        context.keyspace.scripts.sandbox(context.level).run_function,
+        context.keyspace.scripts.sandbox(context.level, context.keyspace.max_memory).run_function,
         library.source,
         function.name,
         keys,
         arguments,
+        may_keep=context.level >= Since.KEPT_FUNCTIONS,
     )
     host = ScriptHost(context, function.flags, is_read_only=is_read_only)
     return host.run(run, cost_key(name, rest), function.name, library.source, keys)
@@ -117,7 +118,9 @@ def _compile(context: Context, source: bytes, taken: Iterable[bytes]) -> Library
     if context.level >= Since.HIGH_CEILING:
         host.lower_ceiling(SHORT_WORK_MS, "for loading a library")
     try:
-        registered = context.keyspace.scripts.sandbox(context.level).inspect(source, host)
+        registered = context.keyspace.scripts.sandbox(
+            context.level, context.keyspace.max_memory
+        ).inspect(source, host)
     except RefusedError as error:
         raise host.cause_of(error) from None
     finally:

@@ -80,7 +80,9 @@ def compile_source(context: Context, source: bytes, *, is_library: bool) -> None
     most = rules.max_compile_steps + rules.spare_compile_steps
     steps = min(_MOST_STEPS_PER_BYTE * len(source), most)
     try:
-        steps = context.keyspace.scripts.sandbox(context.level).check(source, is_library=is_library)
+        steps = context.keyspace.scripts.sandbox(context.level, context.keyspace.max_memory).check(
+            source, is_library=is_library
+        )
     finally:
         context.spend(_COMPILE_STEPS + steps)
 
@@ -116,7 +118,10 @@ def _run(
     *,
     is_read_only: bool,
 ) -> Reply:
-    sandbox, source = context.keyspace.scripts.sandbox(context.level), script.source
+    sandbox, source = (
+        context.keyspace.scripts.sandbox(context.level, context.keyspace.max_memory),
+        script.source,
+    )
     return ScriptHost(context, script.flags, is_read_only=is_read_only).run(
         lambda host: sandbox.run_script(source, sha, keys, arguments, host), cost, sha, source, keys
     )

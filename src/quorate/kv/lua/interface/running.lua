@@ -81,6 +81,16 @@ function tasks.call(body, name, keys, arguments)
   return flatten((entry.callback(keys, arguments)))
 end
 
+function tasks.keep(body, name)
+  local entry = load_library(body, true)[name]
+  return flatten(entry and sandbox.keep_function(body, name, entry.callback) and 1 or 0)
+end
+
+function tasks.call_kept(body, name, keys, arguments)
+  library_view.__index = function_globals
+  return flatten((sandbox.kept_function(body, name)(keys, arguments)))
+end
+
 function tasks.inspect(body)
   local list = {}
   for index, entry in ipairs(load_library(body, false)) do
