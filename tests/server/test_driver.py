@@ -10,9 +10,14 @@ import msgspec
 import pytest
 
 from quorate.node.limits import NodeLimits
+from quorate.raft.messages import ReplicaReport
+from quorate.raft.ready import Envelope
+from quorate.replica.replica import Replica
+from quorate.runtime.clock import monotonic_us
 from quorate.server import driver
 from quorate.server.clients.clients import SLICE_BYTES
 from quorate.server.disk.log_writer import SLOW_SYNC_S
+from quorate.server.peers.links import PeerLinks
 from quorate.storage.errors import DiskFailedError, DiskFullError, StorageError
 from quorate.wire.resp_client import encode_command
 
@@ -53,6 +58,37 @@ async def serving(server: LoopServer) -> tuple[asyncio.StreamReader, asyncio.Str
     writer.write(SET)
     assert await reader.readline() == b"+OK\r\n"
     return reader, writer
+
+
+@pytest.mark.interpreted
+def test_a_link_may_be_lost_while_a_turn_sends_its_first_messages(
+    new_server, run_on_loop, monkeypatch
+):
+    """Raft then saw the turn's earlier time, and the node crashed along with its peer."""
+
+    def fail_to_send(links, peer, _messages):
+        began = monotonic_us()
+        while monotonic_us() == began:
+            pass
+        links._listener.link_changed(peer, up=False)  # noqa: SLF001
+
+    async def test():
+        async with new_server() as server:
+            reader, writer = await serving(server)
+            waiting = [[Envelope(2, ReplicaReport(0, 0, b""))]]
+            monkeypatch.setattr(
+                Replica, "take_messages", lambda _: waiting.pop() if waiting else []
+            )
+            monkeypatch.setattr(PeerLinks, "send", fail_to_send)
+            writer.write(SET)
+            answer = asyncio.ensure_future(reader.readline())
+            failure = asyncio.ensure_future(server.has_failed.wait())
+            await asyncio.wait([answer, failure], return_when=asyncio.FIRST_COMPLETED)
+            assert (server.failure, waiting) == (None, [])
+            failure.cancel()
+            writer.close()
+
+    run_on_loop(test)
 
 
 # --------------------------------------------------------------------- the disk

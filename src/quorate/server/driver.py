@@ -374,7 +374,9 @@ class Driver:
         has_more = True
         while has_more:
             # A follower's clients wait for a leader's read index or offer, which needs no turn.
-            self._send_messages(self._replica.take_messages())
+            if messages := self._replica.take_messages():
+                self._send_messages(messages)
+                now = monotonic_us()  # sending may have told Raft of a lost link, at a later time
             ready = self._node.take_ready(now, submits=submits)
             self._save_marks(ready)
             self._send_messages(ready.replica.messages)

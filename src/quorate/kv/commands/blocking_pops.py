@@ -38,6 +38,17 @@ def waiting_members(context: Context, key: bytes) -> Reply:
     return len(context.collection(key, SortedSet))
 
 
+@INTERNAL.command(
+    "FIRSTKEY key [key ...]", "readonly fast", "The position of the first key that exists."
+)
+def first_key(context: Context, *keys: bytes) -> Reply:
+    database = context.database
+    for position, key in enumerate(keys):
+        if database.kept(key) is not None:
+            return position
+    return None
+
+
 def _demand(keys: Sequence[bytes], timeout: bytes, side: Side, count: int = 1) -> Demand:
     probe = b"ZCARD" if side is Side.BY_SCORE else b"LLEN"
     return Demand(tuple([(probe, key) for key in keys]), parse_timeout_s(timeout), count, side)

@@ -33,10 +33,10 @@ class Waiter:
         "is_examined",
         "is_muted",
         "is_new",
-        "is_queued",
         "is_speculating",
         "last_reply",
         "on_finish",
+        "queued_for",
         "rank",
         "size",
         "slot",
@@ -73,7 +73,8 @@ class Waiter:
         self.is_muted = connection.state.muted_requests != 0
         self.slot: ReplySlot | None = None
         """The slot of the read in flight; None if there is none, or the read found nothing."""
-        self.is_queued = False
+        self.queued_for: list[Source] | None = None
+        """The sources in whose queues it is."""
         self.is_new = False
         """Whether the waiter has had neither a read index nor an attempt yet."""
         self.is_examined = False

@@ -37,6 +37,17 @@ def test_push_on_one_node_serves_a_waiter_on_another(cluster, wait, push, reply)
     assert waiter.take_replies() == [reply]
 
 
+def test_pop_with_many_keys_that_loses_its_element_waits_for_all_keys(cluster):
+    cluster.call("RPUSH e x")
+    first, second = waiters = [cluster.send(cluster.leader) for _ in range(2)]
+    for waiter in waiters:
+        waiter.send("BRPOP", *"abcdefghi", 0)
+    cluster.settle()
+    assert (first.take_replies(), second.take_replies()) == ([[b"e", b"x"]], [])
+    cluster.call("RPUSH i y")
+    assert second.take_replies() == [[b"i", b"y"]]
+
+
 def test_push_reaches_a_waiter_on_a_follower_with_7_message_delays_and_no_timer():
     """The push takes 2, the news of its commit 1, and the forwarded attempt 4."""
     cluster = QueueCluster(settings=Settings(spare_delay_us=SPARE_DELAY_US))

@@ -7,7 +7,8 @@ in one of four phases, and its connection has a `Wait` in all of them:
   can get an element right away needs no read index. A read-only call is not queued, and stays new
   until its group has a read index (`readers`). A call behind unanswered requests skips this phase.
   At the leader, a long wait for a ticket stays new until its timeout, because a ticket promises
-  nothing. Only nil needs a read index.
+  nothing. Only nil needs a read index. A pop with many keys is queued only for the first that
+  exists.
 - *Reading.* The waiter requests a read index, as an ordinary read on its connection. It is
   therefore ordered after earlier requests, and fails like a read on a node that cannot serve.
 - *Idle.* The waiter is in its sources' queues.
@@ -159,7 +160,7 @@ class BlockedClients(NodePart):
         waiter.is_new = True
         if waiter.demand.count:
             self._batch.arrivals.append(waiter)
-            self._queues.add(waiter)
+            self._queues.add(waiter, self._probes.first_to_pop(waiter) if self._may_probe else None)
         else:
             self._batch.readers.append(waiter)
         self._wait(waiter)
@@ -233,7 +234,7 @@ class BlockedClients(NodePart):
         """Whether the read index can wait. A follower needs it to learn of recent pushes."""
         return (
             waiter.wants_ticket
-            and waiter.is_queued
+            and waiter.queued_for is waiter.sources
             and (waiter.deadline or 0) >= now + LONG_WAIT_US
             and self._replica.raft.is_leader
             and self._may_probe

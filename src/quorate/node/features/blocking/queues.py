@@ -11,6 +11,7 @@ that the cluster had during the call.
 
 from bisect import bisect_left, insort
 from collections import OrderedDict
+from typing import Final
 
 from quorate.kv.commands.keys import INTERNAL
 from quorate.kv.data.events.records import AllKeysChanged, KeyChanged
@@ -19,6 +20,8 @@ from quorate.kv.reads import Query
 from quorate.node.connections.waiter import Source, Waiter
 from quorate.protocol.replies import Reply
 from quorate.replica.replica import Replica
+
+_MANY_KEYS: Final = 8
 
 
 def _rank(waiter: Waiter) -> tuple[int, int]:
@@ -60,9 +63,10 @@ class WaitQueues:
         sources = self._sources.get(key)
         return [] if sources is None else [each for each in sources if each[0] == database]
 
-    def add(self, waiter: Waiter) -> None:
-        waiter.is_queued = True
-        for source in waiter.sources:
+    def add(self, waiter: Waiter, only: Source | None = None) -> None:
+        """Queues a waiter for all its sources, or for one of them."""
+        waiter.queued_for = waiter.sources if only is None else [only]
+        for source in waiter.queued_for:
             queue = self._queues.get(source) or self._open(source)
             if queue and _is_ahead(waiter, queue[-1]):
                 insort(queue, waiter, key=_rank)
@@ -72,10 +76,10 @@ class WaitQueues:
 
     def remove(self, waiter: Waiter) -> None:
         """Removes a waiter, if it is in its queues."""
-        if not waiter.is_queued:
+        sources, waiter.queued_for = waiter.queued_for, None
+        if sources is None:
             return
-        waiter.is_queued = False
-        for source in waiter.sources:
+        for source in sources:
             queue = self._queues[source]
             del queue[0 if queue[0] is waiter else bisect_left(queue, waiter.rank, key=_rank)]
             if not queue:
@@ -122,6 +126,14 @@ class Probes:
         """Returns the number of available elements; None on an error, such as a wrong type."""
         answer = self._ask(source)
         return answer if isinstance(answer, int) else None
+
+    def first_to_pop(self, waiter: Waiter) -> Source | None:
+        """Returns the source from which a pop with many keys would take now, if there is one."""
+        if waiter.demand.side is None or len(waiter.sources) < _MANY_KEYS:
+            return None
+        keys = [probe[1] for _, probe in waiter.sources]
+        position = self._ask((waiter.database, (b"FIRSTKEY", *keys)))
+        return waiter.sources[position] if isinstance(position, int) else None
 
     def is_empty(self, waiter: Waiter) -> bool:
         """Whether no source of a waiter has an element."""
