@@ -323,3 +323,10 @@ def test_wrong_values_raise_nothing_else(line, data):
     content[data.draw(st.sampled_from(sorted(content)))] = data.draw(anything)
     with contextlib.suppress(SourceError):
         read(json.dumps(content))
+
+
+def test_long_array_is_rejected_before_it_is_read():
+    data = io.BytesIO(b"[" + b'{"key":"a","value":"b"},' * 200_000)
+    with pytest.raises(SourceError, match=r"line 1: .*jq -c"):
+        list(read_records(data))
+    assert data.tell() < 2_000_000

@@ -25,8 +25,8 @@ from tests.transfer.rdb_bytes import (
 )
 
 from quorate.rdb.values import PART_BYTES, PART_MEMBERS
-from quorate.transfer.rdb import MAX_AUXILIARY_FIELDS, read_dump, read_records
-from quorate.transfer.records import ScriptRecord, SourceError
+from quorate.transfer.rdb import MAX_AUXILIARY_FIELDS, MAX_HELD_BYTES, read_dump, read_records
+from quorate.transfer.records import OversizedRecord, ScriptRecord, SourceError
 
 SIMPLE = item(0, b"\x01v")
 KEY_METADATA = b"\xf3\x01meta" + rdb_bytes.MODULE_ITEMS
@@ -252,3 +252,33 @@ def test_dump_may_have_metadata_and_no_checksum():
 def test_damaged_dump(payload, reason):
     with pytest.raises(SourceError, match=reason):
         list(read_dump(payload, database=0, key=b"k"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("code", "before", "after", "is_first"),
+    [
+        (0, b"", b"", True),
+        (2, length(2), string(b"a"), True),
+        (1, length(PART_MEMBERS + 2) + string(b"a") * (PART_MEMBERS + 1), b"", False),
+        (18, length(1) + length(2), b"", True),
+    ],
+    ids=["string", "set", "late in a list", "packed list"],
+)
+def test_oversized_item_is_named_but_never_held(code, before, after, is_first):
+    size = MAX_HELD_BYTES + 1
+    data = io.BytesIO(file(item(code, before + string(bytes(size)) + after), SIMPLE))
+    tracemalloc.start()
+    try:
+        *parts, oversized, following = read_records(data)
+        assert tracemalloc.get_traced_memory()[1] < 1_000_000
+    finally:
+        tracemalloc.stop()
+    assert oversized == OversizedRecord(database=0, key=b"k", is_first=is_first, length=size)
+    assert not any(b"" in part.elements for part in parts)
+    assert following.value == b"v"
+
+
+@pytest.mark.long
+def test_oversized_name_is_reported():
+    assert "has an item of" in error_of(file(item(0, b"\x01v", bytes(MAX_HELD_BYTES + 1))))

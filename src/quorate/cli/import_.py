@@ -272,10 +272,16 @@ def _import_files(context: ImportContext, source: str, *, is_single: bool) -> No
     if warning := eviction_warning(of_cluster(context.target)):
         context.console.warn(warning)
     files = FileImport(context, is_single=is_single)
-    if source == "-":
-        files.of_stream(sys.stdin.buffer)
-    else:
-        files.of_path(Path(source))
+    try:
+        if source == "-":
+            files.of_stream(sys.stdin.buffer)
+        else:
+            files.of_path(Path(source))
+    except MemoryError:
+        raise SourceError(
+            "one of its lines or commands does not fit into this process's memory: allow more "
+            "memory, or split the data. No string or member may exceed 64 MiB"
+        ) from None
     context.console.say(
         "files contain no users or settings, such as maxmemory-policy and notify-keyspace-events. "
         "To list those of a running Redis, use `quorate import redis://HOST:PORT --check`"

@@ -140,14 +140,17 @@ def _packed_strings(unpack: _Unpack, scanner: Scanner) -> Iterator[bytes]:
 
 def _quicklist_of_ziplists(scanner: Scanner) -> Iterator[bytes]:
     for node in _strings(scanner):
-        yield from ziplist(node)
+        if not scanner.unheld_bytes:
+            yield from ziplist(node)
 
 
 def _quicklist_of_listpacks(scanner: Scanner) -> Iterator[bytes]:
     for _ in range(scanner.length()):
         kind = scanner.length()
         if kind == _PACKED_NODE:
-            yield from listpack(scanner.string())
+            node = scanner.string()
+            if not scanner.unheld_bytes:
+                yield from listpack(node)
         elif kind == _PLAIN_NODE:
             yield scanner.string()
         else:

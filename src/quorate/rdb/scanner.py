@@ -7,7 +7,7 @@ arrives.
 import re
 import struct
 from collections.abc import Iterator
-from typing import Protocol
+from typing import Final, Protocol
 
 import anycrc
 import lzf
@@ -17,15 +17,15 @@ from quorate.slices import pause_point
 MAX_STRING_BYTES = 512 * 1024 * 1024
 """The longest string that Redis accepts by default."""
 
-_CHUNK_BYTES = 64 * 1024
-_BYTES_PER_PAUSE = 2 * 1024
+_CHUNK_BYTES: Final = 64 * 1024
+_BYTES_PER_PAUSE: Final = 2 * 1024
 """The checksum is updated, with a pause point, whenever this many bytes were read."""
 _MAX_LZF_RATIO = 88
 """Three bytes of LZF expand to at most 264 bytes."""
 
 _LENGTH_32, _LENGTH_64 = 0x80, 0x81
-_INTEGER_BYTES = {0xC0: 1, 0xC1: 2, 0xC2: 4}
-_COMPRESSED = 0xC3
+_INTEGER_BYTES: Final = {0xC0: 1, 0xC1: 2, 0xC2: 4}
+_COMPRESSED: Final = 0xC3
 
 crc64 = anycrc.Model("CRC64-REDIS").calc
 _footers = re.compile(rb"\xff(?=.{8})", re.DOTALL).finditer
@@ -60,14 +60,25 @@ class ByteStream(Protocol):
 class Scanner:
     """Reads RDB data sequentially. Its methods raise `RdbError`, and may pause.
 
-    `max_string_bytes` limits a long or compressed string, which may be a packed collection.
+    Args:
+        max_string_bytes: limits a long or compressed string, which may be a packed collection.
+        max_held_bytes: a longer string is skipped and read as empty. See `unheld_bytes`.
     """
 
-    def __init__(self, stream: ByteStream, max_string_bytes: int = MAX_STRING_BYTES) -> None:
+    def __init__(
+        self,
+        stream: ByteStream,
+        max_string_bytes: int = MAX_STRING_BYTES,
+        *,
+        max_held_bytes: int = MAX_STRING_BYTES,
+    ) -> None:
+        self.unheld_bytes = 0
+        """The length of the last string above `max_held_bytes`. The caller resets it to 0."""
         self.skipped_producers = 0
         """How many producers' states of `XADD ... IDMP` were skipped in streams."""
         self._read = stream.read
         self._max_string_bytes = max_string_bytes
+        self._max_held_bytes = max_held_bytes
         self._checksum = 0
         self._summed_bytes = 0
         self._unsummed = bytearray()  # calling the CRC library for each number would be slow
@@ -191,7 +202,14 @@ class Scanner:
             return b"%d" % self.integer(_INTEGER_BYTES[first])
         if first == _COMPRESSED:
             return self._decompress()
-        return self.take(self._length(first))
+        size = self._length(first)
+        return self.take(size) if size <= self._max_held_bytes else self._pass_over(size, size)
+
+    def _pass_over(self, size: int, stored_size: int) -> bytes:
+        self._check_size(size)
+        self.skip(stored_size)
+        self.unheld_bytes = size
+        return b""
 
     def skip_string(self) -> None:
         """Skips a string of any length."""
@@ -208,6 +226,8 @@ class Scanner:
         self._check_size(size)
         if not 0 < size <= compressed_size * _MAX_LZF_RATIO:
             raise self.damaged(f"{compressed_size} compressed bytes cannot stand for {size}")
+        if size > self._max_held_bytes:
+            return self._pass_over(size, compressed_size)
         compressed = self.take(compressed_size)
         try:
             data: bytes | None = lzf.decompress(compressed, size)

@@ -10,10 +10,9 @@ error. Data that cannot be decoded is called damaged only if its checksum does n
 import contextlib
 import re
 from collections.abc import Generator, Iterator
-from typing import Any, Final
+from typing import Final
 
-import msgspec
-
+from quorate.kv.data.keyspace import LARGEST_VALUE_BYTES
 from quorate.rdb.dialects import OF_REDIS_7_4
 from quorate.rdb.reader import KEY_METADATA, Encodings, Payload, skip_key_metadata, skip_module
 from quorate.rdb.scanner import ByteStream, RdbError, Scanner
@@ -22,16 +21,22 @@ from quorate.transfer.records import (
     HashRecord,
     KeyRecord,
     LibraryRecord,
+    OversizedRecord,
     Record,
     ScriptRecord,
     SourceError,
+    StringRecord,
     UnsupportedRecord,
+    common_fields,
     value_records,
 )
 
 MAX_AUXILIARY_FIELDS = 256
 MAX_AUXILIARY_BYTES = 4096
 """Auxiliary fields beyond these limits are ignored."""
+
+MAX_HELD_BYTES: Final = LARGEST_VALUE_BYTES + 64 * 1024
+"""No cluster accepts a longer string, even inside a packed collection, so it is never held."""
 
 MODULE_DATA = b"has-module-data"
 """An auxiliary field that we add if modules have saved data besides their keys."""
@@ -44,6 +49,8 @@ SIGNATURE_BYTES = 6
 _HEADER = re.compile(rb"REDIS(\d{4})|VALKEY(\d{3})")
 _HEADER_BYTES = 9
 _FIRST_WITH_CHECKSUM = 5
+_STRING: Final = 0
+"""The type of a key that holds a string."""
 
 _OF_OTHER_SERVERS = {
     **dict.fromkeys((22, 31), "Dragonfly's hash with expiring fields"),
@@ -94,7 +101,7 @@ def read_records(
     Raises:
         SourceError: the data is not RDB, is damaged or truncated, or contains an unknown type.
     """
-    scanner = Scanner(stream)
+    scanner = Scanner(stream, max_held_bytes=MAX_HELD_BYTES)
     with _reading():
         header = _HEADER.fullmatch(scanner.take(_HEADER_BYTES))
         if header is None:
@@ -114,6 +121,11 @@ def read_records(
 def _diagnosis(error: RdbError, scanner: Scanner) -> str:
     """Tells a dialect from damage. Dragonfly writes no checksum, so its codes have to suffice."""
     offset = scanner.offset
+    if scanner.unheld_bytes:
+        return (
+            f"the RDB data has an item of {scanner.unheld_bytes:,} bytes before byte {offset}, and "
+            f"the limit is {LARGEST_VALUE_BYTES:,}: remove it in the source, and save it again"
+        )
     is_intact = scanner.is_intact() if error.symptom else False
     if is_intact or (is_intact is None and isinstance(error, _OtherServerError)):
         return (
@@ -186,11 +198,11 @@ class _Items:
             if code in self._of_other_servers:
                 symptom = f"the type {code} is {self._of_other_servers[code]}"
                 raise scanner.damaged(symptom, _OtherServerError)
-            if code in readers:
-                head = KeyRecord(database=database, key=scanner.string(), deadline_ms=deadline_ms)
-                value = readers[code](scanner)
-                yield from value_records(head, value)
-                self._last_key, self._is_hash = head, isinstance(value, HashValue)
+            if code == _STRING:
+                yield self._string(database, deadline_ms)
+                deadline_ms = None
+            elif code in readers:
+                yield from self._collection(code, database, deadline_ms)
                 deadline_ms = None
             elif code == Opcode.DEADLINE_MS:
                 deadline_ms = scanner.integer(8)
@@ -199,21 +211,47 @@ class _Items:
             elif code == Opcode.DATABASE:
                 database = scanner.length()
             elif code == Opcode.LIBRARY:
-                yield LibraryRecord(scanner.string())
+                yield LibraryRecord(self._whole_string())
             elif code == Opcode.AUXILIARY:
                 yield from self._auxiliary_field(auxiliary)
             elif code == Opcode.SLOT_INFO:
                 scanner.skip_lengths(3)
                 auxiliary[b"slot-info"] = b""  # Valkey writes a field of this name instead
             else:
-                self._read_other(code)
-                if code in {Opcode.MODULE_DATA, Opcode.KEY_METADATA}:
-                    auxiliary[MODULE_DATA] = b""
+                self._read_other(code, auxiliary)
         if scanner.skipped_producers:
             auxiliary[DEDUPLICATION] = b""
 
+    def _string(self, database: int, deadline_ms: int | None) -> Record:
+        key, value = self._whole_string(), self._scanner.string()
+        record = StringRecord(database=database, key=key, deadline_ms=deadline_ms, value=value)
+        self._last_key, self._is_hash = record, False
+        return self._oversized(record, is_first=True) if self._scanner.unheld_bytes else record
+
+    def _collection(self, code: int, database: int, deadline_ms: int | None) -> Iterator[Record]:
+        scanner, is_first = self._scanner, True
+        head = KeyRecord(database=database, key=self._whole_string(), deadline_ms=deadline_ms)
+        value = self._encodings.readers[code](scanner)
+        self._last_key, self._is_hash = head, isinstance(value, HashValue)
+        for record in value_records(head, value):
+            if not scanner.unheld_bytes:  # otherwise a member is missing
+                yield record
+                is_first = False
+        if scanner.unheld_bytes:
+            yield self._oversized(head, is_first=is_first)
+
+    def _oversized(self, head: KeyRecord, *, is_first: bool) -> OversizedRecord:
+        length, self._scanner.unheld_bytes = self._scanner.unheld_bytes, 0
+        return OversizedRecord(**common_fields(head, 0 if is_first else 1), length=length)
+
+    def _whole_string(self) -> bytes:
+        string = self._scanner.string()
+        if self._scanner.unheld_bytes:
+            raise self._scanner.damaged("a string is too long")
+        return string
+
     def _auxiliary_field(self, auxiliary: dict[bytes, bytes]) -> Iterator[Record]:
-        name, value = self._scanner.string(), self._scanner.string()
+        name, value = self._whole_string(), self._whole_string()
         if name == b"lua":  # before Redis 7.0, in the data for a replica
             yield ScriptRecord(value)
         elif name == b"keydb-subexpire-key":
@@ -228,14 +266,16 @@ class _Items:
         key, member, self._expiring_member = self._last_key, self._expiring_member, None
         if key is None or member is None or not re.fullmatch(rb"-?\d{1,19}", time_ms):
             raise self._scanner.damaged("a deadline of KeyDB lacks its key, member or time")
-        head: dict[str, Any] = msgspec.structs.asdict(key) | {"is_first": False}
+        head = common_fields(key, 1)
         if self._is_hash:
             return HashRecord(**head, fields=[], field_deadlines_ms={member: int(time_ms)})
         return UnsupportedRecord(**head, type_name="set with expiring members (KeyDB)")
 
-    def _read_other(self, code: int) -> None:
+    def _read_other(self, code: int, auxiliary: dict[bytes, bytes]) -> None:
         """Reads an item that gives no record."""
         scanner = self._scanner
+        if code in {Opcode.MODULE_DATA, Opcode.KEY_METADATA}:
+            auxiliary[MODULE_DATA] = b""
         match code:
             case Opcode.IDLE_TIME:
                 scanner.length()

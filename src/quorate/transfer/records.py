@@ -85,6 +85,12 @@ class UnsupportedRecord(KeyRecord, frozen=True, kw_only=True):
     type_name: str
 
 
+class OversizedRecord(KeyRecord, frozen=True, kw_only=True):
+    """The last record of a key whose string or member is too long to be worth reading."""
+
+    length: int
+
+
 class LibraryRecord(msgspec.Struct, frozen=True):
     """A library of functions, as `FUNCTION LOAD` takes it."""
 
@@ -108,6 +114,7 @@ Record = (
     | HashRecord
     | StreamRecord
     | UnsupportedRecord
+    | OversizedRecord
     | LibraryRecord
     | ScriptRecord
 )
@@ -117,7 +124,7 @@ def value_records(head: KeyRecord, value: RdbValue) -> Iterator[Record]:
     """Splits a value into records; an empty collection has none. `head` describes the first."""
     match value:
         case StringValue(data):
-            yield StringRecord(**_common(head), value=data)
+            yield StringRecord(**common_fields(head), value=data)
         case ListValue(elements):
             for common, strings in _parts(head, elements, len):
                 yield ListRecord(**common, elements=strings)
@@ -138,7 +145,7 @@ def value_records(head: KeyRecord, value: RdbValue) -> Iterator[Record]:
             for common, some in _parts(head, items, item_bytes):
                 yield StreamRecord(**common, items=some)
         case UnsupportedValue(type_name):
-            yield UnsupportedRecord(**_common(head), type_name=type_name)
+            yield UnsupportedRecord(**common_fields(head), type_name=type_name)
 
 
 class _Common(TypedDict):
@@ -150,7 +157,8 @@ class _Common(TypedDict):
     is_first: bool
 
 
-def _common(head: KeyRecord, part: int = 0) -> _Common:
+def common_fields(head: KeyRecord, part: int = 0) -> _Common:
+    """Returns the attributes that the record with this number takes from a key's first record."""
     is_first = head.is_first and part == 0
     return _Common(
         database=head.database, key=head.key, deadline_ms=head.deadline_ms, is_first=is_first
@@ -161,4 +169,4 @@ def _parts[MemberT](
     head: KeyRecord, members: Iterable[MemberT], size_of: Callable[[MemberT], int]
 ) -> Iterator[tuple[_Common, list[MemberT]]]:
     for number, part in enumerate(parts_of(members, size_of)):
-        yield _common(head, number), part
+        yield common_fields(head, number), part

@@ -11,17 +11,20 @@ because the cluster's expiry times differ from the source's during an import.
 
 from collections import Counter
 from itertools import chain
+from typing import Final
 
 from quorate.kv.commands.families import DATA_COMMANDS
 from quorate.kv.commands.hashes.field_expiry import LATEST_FIELD_DEADLINE_MS
 from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
 from quorate.kv.definitions.access import WRITE
+from quorate.kv.parts import length_of_few
 from quorate.protocol.stream_ids import format_id
 from quorate.rdb.values import ConsumerItem, EntryItem, GroupItem, HistoryItem, StreamItem
 from quorate.transfer.records import (
     HashRecord,
     KeyRecord,
     ListRecord,
+    OversizedRecord,
     SetRecord,
     SortedSetRecord,
     StreamRecord,
@@ -31,7 +34,7 @@ from quorate.transfer.records import (
 
 Words = list[bytes]
 
-STRING_PIECE_BYTES = 1024 * 1024
+STRING_PIECE_BYTES: Final = 1024 * 1024
 """A longer string grows by `APPEND`, which can build a value longer than any single argument."""
 NO_STREAMS = "the cluster has no streams before feature level 7; see `quorate upgrade`"
 
@@ -75,19 +78,23 @@ def why_unsupported(record: KeyRecord, *, has_streams: bool) -> str | None:
     """Returns why a cluster cannot store a record, or None if it can, given high enough limits."""
     if record.database >= DATABASES:
         return f"Quorate supports only databases 0 to {DATABASES - 1}"
+    if isinstance(record, StringRecord):
+        return _too_long(len(record.value)) if len(record.value) > LARGEST_VALUE_BYTES else None
+    if isinstance(record, OversizedRecord):
+        return _too_long(record.length)
     if isinstance(record, UnsupportedRecord):
         return f"Quorate does not have the type {record.type_name}"
     if isinstance(record, StreamRecord) and not has_streams:
         return NO_STREAMS
-    if isinstance(record, StringRecord) and len(record.value) > LARGEST_VALUE_BYTES:
-        return (
-            f"it has {len(record.value):,} bytes, and the string limit is {LARGEST_VALUE_BYTES:,}"
-        )
     if isinstance(record, HashRecord) and any(
         deadline_ms > LATEST_FIELD_DEADLINE_MS for deadline_ms in record.field_deadlines_ms.values()
     ):
         return "one of its fields expires after the year 4199, the latest for a field"
     return None
+
+
+def _too_long(length: int) -> str:
+    return f"it has {length:,} bytes, and the string limit is {LARGEST_VALUE_BYTES:,}"
 
 
 def commands_for(record: KeyRecord, *, may_exist: bool) -> list[Words]:
@@ -166,9 +173,9 @@ def expire_fields(key: bytes, deadline_ms: bytes, fields: Words) -> Words:
 
 def longest_member(record: KeyRecord) -> bytes:
     """Returns the longest argument, other than the key, that a record needs."""
-    members: list[bytes] = []
     if isinstance(record, StringRecord):
         return record.value[:STRING_PIECE_BYTES]
+    members: list[bytes] = []
     if isinstance(record, ListRecord):
         members = record.elements
     elif isinstance(record, SetRecord):
@@ -192,7 +199,7 @@ def _strings_in(item: StreamItem) -> list[bytes]:
 
 
 def size_of(arguments: Words) -> int:
-    return sum(map(len, arguments))
+    return length_of_few(arguments)
 
 
 def translate(words: Words) -> list[Words] | None:

@@ -54,6 +54,8 @@ _Line = dict[str, Any]
 MAX_LINE_CHARACTERS = 512 * 1024 * 1024
 """Enough for a field and a value of 64 MiB each, however they are written."""
 
+_FIRST_CHARACTERS = 1024 * 1024
+"""A longer line is read only if it begins like an object."""
 _ENCODING_BYTES = 4
 _AROUND_A_LINE = " \t\n\ufeff"  # concatenated files may each have a byte order mark
 
@@ -243,7 +245,12 @@ def _numbered_lines(stream: ByteStream) -> Iterator[tuple[int, str]]:
     with io.TextIOWrapper(io.BufferedReader(raw), encoding, errors) as text:
         for number in count(1):
             try:
-                line = text.readline(MAX_LINE_CHARACTERS)
+                line = text.readline(_FIRST_CHARACTERS)
+                if len(line) == _FIRST_CHARACTERS and not line.endswith("\n"):
+                    values.check_beginning(line.lstrip(_AROUND_A_LINE))
+                    line += text.readline(MAX_LINE_CHARACTERS - len(line))
+            except LineError as error:
+                raise SourceError(f"line {number}: {error}") from error
             except UnicodeError as error:
                 raise SourceError(
                     f"line {number} or a later one is cut off or is not {encoding.upper()}, as "

@@ -65,6 +65,12 @@ def decode_line(text: str) -> dict[str, Any]:
     return line
 
 
+def check_beginning(text: str) -> None:
+    """Rejects a line that cannot be an object, given its first characters without blanks."""
+    if text and not text.startswith("{"):
+        raise LineError(f"it is not a JSON object: {_advice(text)}")
+
+
 def _advice(text: str) -> str:
     if text.startswith("["):
         return "write one object on each line; `jq -c '.[]'` does that for an array"
