@@ -37,6 +37,11 @@ def read(data):
     return list(read_records(io.BytesIO(data)))
 
 
+def unsummed(*items):
+    """Returns a file without a checksum, which `file` would take long to compute."""
+    return b"REDIS0011%b\xff%b" % (b"".join(items), bytes(8))
+
+
 def error_of(data):
     with pytest.raises(SourceError, match=r"byte \d+") as raised:
         read(data)
@@ -267,7 +272,7 @@ def test_damaged_dump(payload, reason):
 )
 def test_oversized_item_is_named_but_never_held(code, before, after, is_first):
     size = MAX_HELD_BYTES + 1
-    data = io.BytesIO(file(item(code, before + string(bytes(size)) + after), SIMPLE))
+    data = io.BytesIO(unsummed(item(code, before + string(bytes(size)) + after), SIMPLE))
     tracemalloc.start()
     try:
         *parts, oversized, following = read_records(data)
@@ -281,4 +286,4 @@ def test_oversized_item_is_named_but_never_held(code, before, after, is_first):
 
 @pytest.mark.long
 def test_oversized_name_is_reported():
-    assert "has an item of" in error_of(file(item(0, b"\x01v", bytes(MAX_HELD_BYTES + 1))))
+    assert "has an item of" in error_of(unsummed(item(0, b"\x01v", bytes(MAX_HELD_BYTES + 1))))
