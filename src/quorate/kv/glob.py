@@ -4,22 +4,28 @@ Use `glob_matches` for a few short names. Its cost depends on the name's length 
 pattern's, and it caches nothing. `fnmatch` would compile each pattern, which takes a hundred times
 as long as one such match, and seconds for a one-megabyte pattern.
 
-Use `compile_pattern` for many or long names, because `glob_matches` processes only three megabytes
-a second. For example, a user's ACL rules are matched against every key of every command, and `KEYS`
+Use `compile_pattern` for many or long names, because `glob_matches` is much slower for each
+byte. For example, a user's ACL rules are matched against every key of every command, and `KEYS`
 matches every key in a database.
 """
 
 import re
 from collections.abc import Callable
+from typing import Final
 
 from quorate.slices import pause_point
 
-_ROUNDS_PER_PAUSE = 1_024
-_CLASS_ROUNDS_PER_PAUSE = 16
+_ROUNDS_PER_PAUSE: Final = 1_024
+_CLASS_ROUNDS_PER_PAUSE: Final = 16
 """Character classes pause more often, because a class is read again for each byte tried."""
 
-_STAR, _QUESTION, _OPEN, _BACKSLASH = b"*?[\\"
-_CLOSE, _CARET, _DASH = b"]^-"
+_STAR: Final = ord("*")
+_QUESTION: Final = ord("?")
+_OPEN: Final = ord("[")
+_BACKSLASH: Final = ord("\\")
+_CLOSE: Final = ord("]")
+_CARET: Final = ord("^")
+_DASH: Final = ord("-")
 
 Matcher = Callable[[bytes], object]
 """Returns None unless the pattern matches the whole key."""
@@ -125,8 +131,8 @@ def compile_pattern(pattern: bytes) -> Matcher:
     # Greedy stars are faster. Only one may backtrack, or the time would multiply.
     greedy = 2 if others[-1:] == [b""] else 1
     # The first match of an inner part is as good as any, so an atomic group tries no other.
-    inner = b"".join(b"(?>.*?%b)" % part for part in others[:-greedy])
-    last = b"".join(b".*" + part for part in others[-greedy:])
+    inner = b"".join([b"(?>.*?%b)" % part for part in others[:-greedy]])
+    last = b"".join([b".*" + part for part in others[-greedy:]])
     return re.compile(first + inner + last, re.DOTALL).fullmatch
 
 
@@ -139,5 +145,5 @@ def _one_byte(element: bytes) -> bytes:
     if not element.startswith(b"["):
         return b"." if element == b"?" else re.escape(element[-1:])
     pause_point()
-    members = b"".join(byte for byte in _BYTES if glob_matches(element, byte))
+    members = b"".join([byte for byte in _BYTES if glob_matches(element, byte)])
     return b"[%b]" % re.escape(members) if members else b"(?!)"

@@ -188,12 +188,16 @@ class Loader:
             self._queue(commands_for(record, may_exist=may_exist))
             return
         if not record.is_first:
-            self.flush()
-            if self._is_skipped:  # the cluster rejected an earlier part
+            if self._was_rejected():
                 return
             self.delete(self._key)
         self._is_skipped = True
         self._skip(self._key, problem)
+
+    def _was_rejected(self) -> bool:
+        """Waits for the earlier parts of the current key. Returns whether one was rejected."""
+        self.flush()
+        return self._is_skipped
 
     def delete(self, key: Key) -> None:
         if key[0] < DATABASES:

@@ -142,7 +142,7 @@ def _additions(record: KeyRecord) -> list[Words]:
         by_deadline.setdefault(max(1, deadline_ms), []).append(field)
     return [
         [b"HSET", key, *chain.from_iterable(record.fields)],
-        *(expire_fields(key, b"%d" % ms, fields) for ms, fields in by_deadline.items()),
+        *[expire_fields(key, b"%d" % ms, fields) for ms, fields in by_deadline.items()],
     ]
 
 
@@ -218,7 +218,8 @@ def translate(words: Words) -> list[Words] | None:
         case [b"SET", key, value, *options]:
             return _set([key, value], options)
         case [b"MSETEX", count, *rest] if count.isdigit():
-            return _set(rest[: 2 * int(count)], rest[2 * int(count) :])
+            end = 2 * int(count)
+            return _set(rest[:end], rest[end:])
         case [b"DELEX" | b"DELIFEQ", key, *_]:
             return [[b"DEL", key]]
         case [b"PEXPIREAT", key, deadline, *_]:

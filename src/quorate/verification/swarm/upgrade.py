@@ -90,7 +90,7 @@ class Upgrade:
     @property
     def is_complete(self) -> bool:
         """Whether the level is raised, and the Unix time corrected if the clocks were set back."""
-        return self._is_raised and (not self._set_back_ms or self._correction_ms() == 0)
+        return self.is_raised and (not self._set_back_ms or self._correction_ms() == 0)
 
     def _correction_ms(self) -> int | None:
         """Returns the correction that the Unix time needs; None without a leader that knows it."""
@@ -102,7 +102,7 @@ class Upgrade:
         return None
 
     @property
-    def _is_raised(self) -> bool:
+    def is_raised(self) -> bool:
         nodes = [server.node for server in self._running if server.node is not None]
         return any(node.state.level == LEVELS.highest for node in nodes)
 
@@ -120,7 +120,7 @@ class Upgrade:
 
     def _raise_level(self) -> None:
         """Asks one server after the other to raise the level, until that is done."""
-        if not self._is_raised:
+        if not self.is_raised:
             self._send_request()
             self._scheduler.after(_PAUSE_US, self._raise_level)
         elif self._set_back_ms:

@@ -308,8 +308,10 @@ class World(RunLoop):
         self._faults.heal()
         for client in self._clients.values():
             client.stop()
-        if self._upgrade is not None:
-            self._upgrade.finish()
+        if (upgrade := self._upgrade) is not None:
+            upgrade.finish()
+            # Workloads wait for the new level, and raising it needs every member.
+            self._wait_until_healthy(lambda: "" if upgrade.is_raised else "the level is not raised")
         self._check_majority_serves()
         self._wait_until_healthy(self._describe_problem)
         self._acknowledge_long_batches()
