@@ -22,12 +22,13 @@ _ROOM_BYTES = 32 * 1024 * 1024
 
 
 def _take_all_memory():
+    hoard = [None] * 1_000_000  # flat, because freeing nested objects would need a larger stack
     with open("/proc/self/statm") as file:  # noqa: PTH123
         limit = int(file.read().split()[0]) * resource.getpagesize() + _ROOM_BYTES
     resource.setrlimit(resource.RLIMIT_AS, (limit, limit))
-    chain = bytes(_ROOM_BYTES * 7 // 8)  # small objects alone would take seconds on a busy machine
-    while True:
-        chain = (chain,)
+    hoard[0] = bytes(_ROOM_BYTES * 7 // 8)  # small objects alone take seconds on a busy machine
+    for number in range(1, len(hoard)):
+        hoard[number] = (number,)
 
 
 def fail(call, _key, _offset, value):

@@ -35,6 +35,7 @@ class ProxySocket(asyncio.Protocol):
         self._is_finished = False
         self._pieces: deque[bytes] = deque()
         self._pieces_bytes = 0
+        self._unsent_bytes = 0  # as last counted, plus what was to be sent since
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop has another class
@@ -74,6 +75,7 @@ class ProxySocket(asyncio.Protocol):
         self._client.disconnected()
 
     def send(self, data: bytes) -> None:
+        self._unsent_bytes += len(data)
         if self._pieces or len(data) > _PIECE_BYTES:
             begins = range(0, len(data), _PIECE_BYTES)
             self._pieces += [data[begin : begin + _PIECE_BYTES] for begin in begins]
@@ -84,16 +86,15 @@ class ProxySocket(asyncio.Protocol):
 
     def send_now(self, data: bytes) -> None:
         """Bypasses the transport, since uvloop would write only after all other callbacks."""
-        if self._transport.is_closing():
-            return
-        if not self.unsent_bytes():
+        if not (self._transport.is_closing() or self.unsent_bytes()):
             try:
                 written = os.write(self._descriptor, data)
                 data = data[written:]
             except OSError:  # the transport waits for room, or reports the error
                 pass
         if data:
-            self._transport.set_write_buffer_limits(0)  # to learn when the last byte has left
+            if not self._transport.is_closing():
+                self._transport.set_write_buffer_limits(0)  # to learn when the last byte has left
             self.send(data)
 
     def _write_pieces(self) -> None:
@@ -108,7 +109,10 @@ class ProxySocket(asyncio.Protocol):
             self._transport.write(data)
 
     def unsent_bytes(self) -> int:
-        return self._pieces_bytes + self._transport.get_write_buffer_size()
+        """What a broken connection has dropped stays unsent, so that its job is put back."""
+        if self._is_finished or not self._transport.is_closing():
+            self._unsent_bytes = self._pieces_bytes + self._transport.get_write_buffer_size()
+        return self._unsent_bytes
 
     def set_reading(self, *, reads: bool) -> None:
         if not self._transport.is_closing():

@@ -164,12 +164,17 @@ class BlockingDriver[CoreT: Core](SocketDriver[CoreT]):
         try:
             self._threads.add(me)
             self._take_turns(me, goal, deadline)
-        finally:
-            try:
-                self._leave(me)
-            except BaseException:  # Ctrl-C
-                self._leave(me)
-                raise
+            self._leave(me)
+        except BaseException:  # such as Ctrl-C
+            self._release_lock()
+            self._leave(me)
+            raise
+
+    def _release_lock(self) -> None:
+        """In Python 3.14, Ctrl-C right after `with` has acquired a lock leaves it acquired."""
+        with contextlib.suppress(RuntimeError):  # this thread does not hold it
+            while not self._stage:
+                self.lock.release()
 
     def _take_turns(self, me: int, goal: Any, deadline: int) -> None:  # noqa: C901, PLR0912 - each call runs it
         is_unsent = is_call = type(goal) is DriverCall
@@ -309,13 +314,17 @@ class BlockingDriver[CoreT: Core](SocketDriver[CoreT]):
         self._enter_process()
         if sys.is_finalizing() and (self._threads or self._stage):
             return  # a thread may have stopped while holding the lock
-        with self.lock:
-            self._posted.append(posted)
-            if not self._stage:  # otherwise this thread's current turn will run the posted item
-                self._take_turn(())
-                self._ring()
-                if not self._threads:
-                    self._rest()
+        try:
+            with self.lock:
+                self._posted.append(posted)
+                if not self._stage:  # otherwise this thread's current turn will run it
+                    self._take_turn(())
+                    self._ring()
+                    if not self._threads:
+                        self._rest()
+        except BaseException:
+            self._release_lock()
+            raise
 
     def _take_turn(self, ready: Iterable[int]) -> int:
         if self._reader is None:

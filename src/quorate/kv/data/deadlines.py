@@ -9,7 +9,7 @@ concatenated into one string, which eviction stores as its clock hand.
 
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Final
 
@@ -70,7 +70,7 @@ class Deadlines(Chunks):
         self.first_ms = NEVER
         """The earliest deadline; `NEVER` if there is none. Read-only."""
         self._times: list[array[int]] = []  # the deadlines of each chunk of keys
-        self._last_times = array("Q")  # the last deadline and key of each chunk
+        self._last_times: list[int] = []  # the last deadline and key of each chunk
         self._last_keys: list[bytes] = []
         self._is_sorted: list[bool] = []  # for each chunk; see `load`
         # The latest deadline, and how many keys have it. Both are unknown while the count is 0.
@@ -230,6 +230,7 @@ class Deadlines(Chunks):
             mover.keep((self._chunks[number], self._times[number]))
             self._chunks[number] = self._chunks[number].copy()
             self._times[number] = self._times[number][:]
+            self._last_times[number] = mover.integer(self._last_times[number])
             yield
         self._latest_ms = self._latest_count = 0
         self._note_first()
@@ -252,12 +253,12 @@ class Deadlines(Chunks):
         chunks = [joined[start:end] for start, end in pairwise(bounds)]
         self._times[first:stop] = chunks
         self._is_sorted[first:stop] = [True] * len(chunks)
-        self._last_times[first:stop] = array("Q", [times[-1] if times else 0 for times in chunks])
+        self._last_times[first:stop] = [times[-1] if times else 0 for times in chunks]
         new = self._chunks[first : first + len(chunks)]
         self._last_keys[first:stop] = [keys[-1] if keys else b"" for keys in new]
 
 
-def _place(times: array[int], keys: list[bytes], deadline_ms: int, key: bytes) -> int:
+def _place(times: Sequence[int], keys: list[bytes], deadline_ms: int, key: bytes) -> int:
     """Returns how many of the sorted deadlines and keys are less than this pair."""
     low: i64 = 0
     high: i64 = len(keys)
