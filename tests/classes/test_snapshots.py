@@ -18,6 +18,7 @@ from quorate.admin.errors import CommandFailure
 from quorate.classes.machine import ClassMachine
 from quorate.node.features.local_calls import CallEnding
 from quorate.node.upkeep.preferred_leader import PreferredLeader
+from quorate.raft.messages import AppendEntries
 from quorate.replica.digester import Digester, digest_in_steps
 
 CLOCK = itertools.count()
@@ -121,7 +122,12 @@ def compare_under_load(cluster):
 
 @pytest.mark.interpreted
 @pytest.mark.usefixtures("slow_digests")
-def test_one_node_serves_while_the_others_are_compared(cluster):
+@pytest.mark.parametrize(
+    "offset_ms", [0, *(pytest.param(ms, marks=pytest.mark.long) for ms in range(10, 100, 15))]
+)
+def test_one_node_serves_while_the_others_are_compared(cluster, offset_ms):
+    """The offset decides whether the leader drops out before it has the others' reports."""
+    cluster.run(1000 * offset_ms)
     first = cluster.leader
     result, delayed = compare_under_load(cluster)
     assert not delayed
@@ -141,6 +147,28 @@ def test_all_nodes_are_compared_at_once_after_a_difference(cluster, wrong):
     assert [server.id for server in cluster.up if server.node.status().quarantine] == [wrong]
     with pytest.raises(CommandFailure, match=f"quorate member heal {wrong}"):
         result.conclusion()
+
+
+@pytest.mark.long
+@pytest.mark.interpreted
+@pytest.mark.usefixtures("slow_digests")
+def test_a_digest_that_no_other_node_shares_is_not_called_equal(cluster):
+    first, (_, missing) = cluster.leader, cluster.followers
+    cluster.instance(first.id).texts[0] = "changed"
+    result = RoundResult(first.node.status())
+    first.node.comparer.begin_round(cluster.now)
+    while not missing.node.status().comparison.digest:
+        cluster.begin(cluster.leader.id, "fill", 0)
+        cluster.run(SECOND // 50)
+    cluster.loses = lambda packet: (
+        packet.to == missing.id and isinstance(packet.message, AppendEntries)
+    )
+    cluster.run(2 * SECOND)
+    result.update([server.node.status() for server in cluster.up], None)
+    assert not result.is_final
+    cluster.heal()
+    cluster.run(5 * SECOND)
+    assert first.node.status().quarantine
 
 
 @pytest.mark.long

@@ -267,8 +267,10 @@ def test_damaged_dump(payload, reason):
         (2, length(2), string(b"a"), True),
         (1, length(PART_MEMBERS + 2) + string(b"a") * (PART_MEMBERS + 1), b"", False),
         (18, length(1) + length(2), b"", True),
+        (16, b"", b"", True),
+        (15, length(1) + string(bytes(16)), length(1) + length(1) + length(0) + length(0), True),
     ],
-    ids=["string", "set", "late in a list", "packed list"],
+    ids=["string", "set", "late in a list", "packed list", "packed hash", "stream"],
 )
 def test_oversized_item_is_named_but_never_held(code, before, after, is_first):
     size = MAX_HELD_BYTES + 1

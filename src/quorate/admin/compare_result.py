@@ -128,7 +128,8 @@ class RoundResult:
         if self._index and status.last_applied >= self._index:
             if status.comparison.round_index <= self._after or not status.comparison.digest:
                 return RoundState.MISSED
-            return _SPARED if len(set(self._digests.values())) <= 1 else _BEHIND
+            digests = [*self._digests.values()]  # alone, a digest proves nothing
+            return _SPARED if len(digests) > 1 and len(set(digests)) == 1 else _BEHIND
         return _CUT_OFF if status.leader is None else _BEHIND
 
     def _describe(self, node: int) -> str:

@@ -68,6 +68,7 @@ MAX_DISPUTES = 64
 
 MAX_ROUND_MS = 600_000
 """A node that has not finished its part of a round within this time no longer delays the next."""
+_MAX_LATE_MS = 60_000
 _SHARE_AFTER_RESTART = 60
 """After a restart, a round is due after the period divided by this: a minute by default."""
 _QUICK_DIGEST_US = 50_000
@@ -247,7 +248,8 @@ class Comparer:
         if self._has_class and self._replica.digester.duration_us < _QUICK_DIGEST_US:
             period_s = min(period_s, max(period_s // _QUICK_SHARE, _LEAST_QUICK_PERIOD_S))
         if self._peers:
-            self._schedule.advance(self._rounds(now), now, period_s=period_s)
+            heard = 1 + sum(peer.is_heard(now) for peer in self._peers.values())
+            self._schedule.advance(self._rounds(now), now, period_s=period_s, heard=heard)
 
     def take_messages(self, now: int, quarantine: Quarantine | None) -> list[Envelope]:
         """Returns the reports to send after `advance`."""
@@ -540,8 +542,14 @@ class _Schedule:
         term, index = self._proposed
         return index if self._raft.is_leader and term == self._raft.current_term else 0
 
-    def advance(self, rounds: Mapping[NodeId, Round], now: int, *, period_s: int) -> None:
-        """Starts a round if the period has elapsed, or repeats a round that a node skipped."""
+    def advance(
+        self, rounds: Mapping[NodeId, Round], now: int, *, period_s: int, heard: int
+    ) -> None:
+        """Starts a round if the period has elapsed, or repeats a round that a node skipped.
+
+        Args:
+            heard: how many members are running, including this one.
+        """
         for each in rounds.values():
             if each.state is not RoundState.MISSED:
                 self._last_time_ms = max(self._last_time_ms or 0, each.time_ms)
@@ -551,15 +559,24 @@ class _Schedule:
         states = {each.state for each in latest.values()}
         if RoundState.SNAPSHOTTING in states:
             return
-        digests = {each.digest for each in latest.values() if each.digest}
-        if len(digests) > 1 and (
-            self._replica.digester.has_spared or RoundState.LEFT_OUT in states
-        ):
+        digests = [each.digest for each in latest.values() if each.digest]
+        has_spared = self._replica.digester.has_spared
+        is_partial = has_spared or RoundState.LEFT_OUT in states
+        if is_partial and self._awaits_reports(latest, now, expected=heard - has_spared):
+            return
+        is_alone = has_spared and len(digests) == 1
+        if is_alone or (is_partial and len(set(digests)) > 1):
             self._propose(repeat(spared=None), now)
         elif RoundState.LEFT_OUT in states:
             self._propose(repeat(spared=self._node_to_spare(latest)), now)
         elif period_s and self._is_due(now, period_s * 1000):
             self._propose_regular(now)
+
+    def _awaits_reports(self, latest: Mapping[NodeId, Round], now: int, *, expected: int) -> bool:
+        """Whether a node of a class has yet to reach the round, perhaps behind its snapshot."""
+        began_ms = max((each.time_ms for each in latest.values()), default=0)
+        is_recent = self._raft.time_ms(now) < began_ms + _MAX_LATE_MS
+        return self._has_class and is_recent and len(latest) < expected
 
     def _node_to_spare(self, latest: Mapping[NodeId, Round]) -> NodeId | None:
         """Returns who keeps a class serving while a round without differences is repeated."""

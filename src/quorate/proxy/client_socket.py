@@ -33,6 +33,7 @@ class ProxySocket(asyncio.Protocol):
         self._release_addresses = release_addresses
         self._has_input_ended = False
         self._is_finished = False
+        self._has_closed = False
         self._pieces: deque[bytes] = deque()
         self._pieces_bytes = 0
         self._unsent_bytes = 0  # as last counted, plus what was to be sent since
@@ -60,7 +61,9 @@ class ProxySocket(asyncio.Protocol):
             self._client.disconnected()
         else:
             self._client.input_ended()
-        return not self._is_finished
+        if self._is_finished:
+            self._close()
+        return True
 
     def resume_writing(self) -> None:
         asyncio.get_running_loop().call_soon(self._resume)
@@ -110,7 +113,7 @@ class ProxySocket(asyncio.Protocol):
 
     def unsent_bytes(self) -> int:
         """What a broken connection has dropped stays unsent, so that its job is put back."""
-        if self._is_finished or not self._transport.is_closing():
+        if self._has_closed or not self._transport.is_closing():
             self._unsent_bytes = self._pieces_bytes + self._transport.get_write_buffer_size()
         return self._unsent_bytes
 
@@ -125,15 +128,22 @@ class ProxySocket(asyncio.Protocol):
         """
         self._is_finished = True
         self._write_pieces()
-        if self._has_input_ended or self._transport.is_closing():
-            self._transport.close()
+        if self._transport.is_closing():
+            return
+        if self._has_input_ended:
+            self._close()
         else:
             self._transport.write_eof()
             self._linger()
 
     def _linger(self) -> None:
-        then = self._linger if self.unsent_bytes() else self._transport.close
-        asyncio.get_running_loop().call_later(LINGER_S, then)
+        if not self._transport.is_closing():
+            then = self._linger if self.unsent_bytes() else self._close
+            asyncio.get_running_loop().call_later(LINGER_S, then)
+
+    def _close(self) -> None:
+        self._has_closed |= not self._transport.is_closing()
+        self._transport.close()
 
     def abort(self) -> None:
         self._transport.abort()

@@ -135,22 +135,19 @@ def _strings(scanner: Scanner) -> Iterator[bytes]:
 
 
 def _packed_strings(unpack: _Unpack, scanner: Scanner) -> Iterator[bytes]:
-    return unpack(scanner.string())
+    return scanner.packed(unpack)
 
 
 def _quicklist_of_ziplists(scanner: Scanner) -> Iterator[bytes]:
-    for node in _strings(scanner):
-        if not scanner.unheld_bytes:
-            yield from ziplist(node)
+    for _ in range(scanner.length()):
+        yield from scanner.packed(ziplist)
 
 
 def _quicklist_of_listpacks(scanner: Scanner) -> Iterator[bytes]:
     for _ in range(scanner.length()):
         kind = scanner.length()
         if kind == _PACKED_NODE:
-            node = scanner.string()
-            if not scanner.unheld_bytes:
-                yield from listpack(node)
+            yield from scanner.packed(listpack)
         elif kind == _PLAIN_NODE:
             yield scanner.string()
         else:
@@ -173,7 +170,7 @@ def _binary_scores(scanner: Scanner) -> Iterator[tuple[bytes, float]]:
 
 
 def _packed_scores(unpack: _Unpack, scanner: Scanner) -> Iterator[tuple[bytes, float]]:
-    entries = unpack(scanner.string())
+    entries = scanner.packed(unpack)
     for member in entries:
         yield member, _score(scanner, _next_entry(entries))
 
@@ -197,7 +194,7 @@ def _fields(scanner: Scanner) -> Iterator[Field]:
 
 
 def _packed_fields(unpack: _Unpack, scanner: Scanner) -> Iterator[Field]:
-    entries = unpack(scanner.string())
+    entries = scanner.packed(unpack)
     for field in entries:
         yield field, _next_entry(entries), None
 
@@ -218,7 +215,7 @@ def _packed_expiring_fields(scanner: Scanner, *, has_earliest: bool) -> Iterator
     """Yields the fields of a small hash of Redis 7.4."""
     if has_earliest:
         scanner.skip(8)
-    entries = listpack(scanner.string())
+    entries = scanner.packed(listpack)
     for field in entries:
         yield field, _next_entry(entries), _next_number(entries) or None
 

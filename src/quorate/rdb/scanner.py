@@ -6,7 +6,7 @@ arrives.
 
 import re
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final, Protocol
 
 import anycrc
@@ -204,6 +204,11 @@ class Scanner:
             return self._decompress()
         size = self._length(first)
         return self.take(size) if size <= self._max_held_bytes else self._pass_over(size, size)
+
+    def packed(self, unpack: Callable[[bytes], Iterator[bytes]]) -> Iterator[bytes]:
+        """Reads the entries of a packed string. There are none once a string was not held."""
+        data = self.string()
+        return iter(()) if self.unheld_bytes else unpack(data)
 
     def _pass_over(self, size: int, stored_size: int) -> bytes:
         self._check_size(size)

@@ -46,12 +46,13 @@ def stream_items(scanner: Scanner, layout: int) -> Iterator[StreamItem]:
         node_id = scanner.string()
         if len(node_id) != ID_BYTES:
             raise scanner.damaged("a node of a stream has no id")
-        for entry in _entries(node_id, listpack(scanner.string())):
+        packed = scanner.packed(listpack)
+        for entry in () if scanner.unheld_bytes else _entries(node_id, packed):
             if entry.id <= top_id:
                 raise scanner.damaged("the entries of a stream are out of order")
             length, first_id, top_id = length + 1, first_id or entry.id, entry.id
             yield entry
-    if scanner.length() != length:
+    if scanner.length() != length and not scanner.unheld_bytes:
         raise scanner.damaged("a stream has another length than it says")
     last_id = _id(scanner)
     if layout == 1:

@@ -127,6 +127,7 @@ class Digester:
             state, self._awaited_snapshot = RoundState.SNAPSHOTTING, taking.index
         else:
             state, self.due_at = RoundState.COMPUTING, 0
+            self.duration_us = 0
             self._began_at = self._stepped_at = None
             self._taker.yield_to_digest()
             self._steps = digest_in_steps(snapshot(), self._new_hash())

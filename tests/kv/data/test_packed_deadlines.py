@@ -95,6 +95,13 @@ def test_expired_fields_are_invisible_before_they_are_freed():
         assert server.read("EXISTS", *range(1500)) == 500
 
 
+def test_a_repeated_field_is_not_copied_each_time():
+    server = Server()
+    server.write("HSETEX", "key", "EX", 600, "FIELDS", 1, "a", bytes(8000))
+    values = server.read("HMGET", "key", *["a"] * 200)
+    assert len(set(map(id, values))) == 1
+
+
 def test_a_deadline_takes_eight_bytes():
     server = Server()
     server.write("HSET", "key", *range(200))

@@ -64,6 +64,14 @@ def test_a_replaced_library_replaces_its_functions():
         assert server.write("FCALL", "f", 0) == number
 
 
+def test_a_short_text_cannot_make_a_node_keep_much():
+    server, steps = Server(), []
+    for length in (10, 100_000):
+        load(server, f"local s = ('x'):rep({length}) local function f() return #s end", 20)
+        steps.append(steps_of_a_call(server))
+    assert steps[1] > 2 * steps[0]
+
+
 @pytest.mark.parametrize(("level", "grows"), [(10, True), (11, False)])
 def test_the_other_functions_of_a_library_cost_nothing(level, grows):
     server, steps = Server(level), []

@@ -166,11 +166,11 @@ class BlockingDriver[CoreT: Core](SocketDriver[CoreT]):
             self._take_turns(me, goal, deadline)
             self._leave(me)
         except BaseException:  # such as Ctrl-C
-            self._release_lock()
+            self.release_lock()
             self._leave(me)
             raise
 
-    def _release_lock(self) -> None:
+    def release_lock(self) -> None:
         """In Python 3.14, Ctrl-C right after `with` has acquired a lock leaves it acquired."""
         with contextlib.suppress(RuntimeError):  # this thread does not hold it
             while not self._stage:
@@ -323,7 +323,7 @@ class BlockingDriver[CoreT: Core](SocketDriver[CoreT]):
                     if not self._threads:
                         self._rest()
         except BaseException:
-            self._release_lock()
+            self.release_lock()
             raise
 
     def _take_turn(self, ready: Iterable[int]) -> int:

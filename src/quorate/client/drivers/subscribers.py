@@ -8,7 +8,7 @@ import contextlib
 import os
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from quorate.client.core.engine.route import KnownCluster
@@ -101,16 +101,28 @@ class SubscriberThread:
         """Waits up to the timeout for an item to `take`; returns whether there is one."""
         if self.is_closed:
             return False
-        with self._changed:
-            self._changed.wait_for(lambda: self._core.has_unread or self._is_closed, timeout_s)
-            return self._core.has_unread and not self._is_closed
+        with self._locked():
+            return self._await_item(timeout_s)
+
+    def _await_item(self, timeout_s: float | None) -> bool:
+        self._changed.wait_for(lambda: self._core.has_unread or self._is_closed, timeout_s)
+        return self._core.has_unread and not self._is_closed
+
+    @contextlib.contextmanager
+    def _locked(self) -> Iterator[None]:
+        try:
+            with self._driver.lock:
+                yield
+        except BaseException:
+            self._driver.release_lock()
+            raise
 
     def take(self, timeout_s: float | None) -> Any:
         """Returns the next item from `SubscriberCore.take`; None on timeout or once closed."""
         if self.is_closed:
             return None
-        with self._changed:
-            item = self._core.take() if self.wait(timeout_s) else None
+        with self._locked():
+            item = self._core.take() if self._await_item(timeout_s) else None
         # redis-py registers a channel's handler only after `submit` has returned.
         for request, submission in self._awaited.copy().items():
             if request.is_done:

@@ -32,7 +32,10 @@ _LEAST_CACHE_BYTES: Final = 3 * 1024 * 1024
 _SCRIPT_BYTES: Final = 400
 """The memory of a cached script without its source."""
 _COMPILED_SHARE: Final = 64
-"""Sources up to this part of `maxmemory` stay compiled, which takes five times their length."""
+"""Scripts up to this part of `maxmemory` stay compiled, at five to eight times their length.
+
+All libraries do, because a call of a kept function is not charged for compiling.
+"""
 MAX_FUNCTIONS: Final = 2_000
 MAX_LIBRARIES_BYTES: Final = 8 * 1024 * 1024
 
@@ -112,6 +115,8 @@ class ScriptStore:
         self.functions: dict[bytes, tuple[Library, Function]] = {}
         """The functions by lower-case name, each with its library; read-only."""
         self.overruns = Overruns()
+        self._measured: dict[bytes, Library] | None = None  # the libraries in `_library_bytes`
+        self._library_bytes = 0
         self._sandboxes = [Sandbox(LEVEL_6), Sandbox(LEVEL_7), Sandbox(LEVEL_8)]
         self._caches: tuple[_Cache, _Cache]
         self.flush_scripts()
@@ -121,8 +126,13 @@ class ScriptStore:
         """Returns the sandbox for a feature level. Sandboxes are not replicated state."""
         sandbox = self._sandboxes[(level >= Since.WORK_CEILING) + (level >= Since.SCRIPT_FORMULAS)]
         evaluated, loaded = self._caches
-        size = evaluated.size + loaded.size + (MAX_LIBRARIES_BYTES if self.libraries else 0)
-        sandbox.allowed_bytes = min(size, max_memory // _COMPILED_SHARE) if max_memory else size
+        size = evaluated.size + loaded.size
+        if max_memory:
+            size = min(size, max_memory // _COMPILED_SHARE)
+        if self._measured is not self.libraries:
+            self._measured = self.libraries
+            self._library_bytes = sum([len(each.source) for each in self.libraries.values()])
+        sandbox.allowed_bytes = size + self._library_bytes
         return sandbox
 
     def begin_recording(self) -> None:

@@ -18,6 +18,7 @@ from quorate.kv.data.values import wrong_type
 from quorate.kv.definitions.full_cluster import Admission
 from quorate.kv.definitions.syntax import Options
 from quorate.kv.errors import reply_too_long
+from quorate.kv.lua.sandbox import Sandbox
 from quorate.kv.work import COPIED_PER_STEP, FIXED_MAX_STEPS, STEPS_PER_MS, too_much_work
 from quorate.protocol.levels import Since
 from quorate.slices import pause_point
@@ -91,6 +92,10 @@ class Context:
         value.level = self.level
         self.spend(value.use_steps())
         return value
+
+    def sandbox(self) -> Sandbox:
+        """Returns the sandbox that runs scripts at this level."""
+        return self.keyspace.scripts.sandbox(self.level, self.keyspace.max_memory)
 
     @property
     def ceiling_ms(self) -> int:

@@ -75,12 +75,12 @@ class Compiled:
         self.body = body
         self.steps = steps
         self.longest_code = longest_code
-        self.is_kept: dict[bytes, bool] = {}
-        """For each function of a library that was called; see `kept_functions.lua`."""
+        self.kept_names: set[bytes] | None = None
+        """A library's functions that are kept (`kept_functions.lua`); None until one is called."""
 
 
 class _KeepingHost(Host):
-    """The host for loading a library in order to keep one of its functions."""
+    """The host for loading a library in order to keep its functions."""
 
     def __init__(self) -> None:
         self.steps, self.max_steps, self.max_bytes = 0, _KEEPING_STEPS, _KEEPING_BYTES
@@ -194,19 +194,21 @@ class Runtime:
     ) -> Reply:
         """Calls a function, and loads its library only if the function cannot be kept."""
         compiled = self.compile(source, is_library=True)
-        if name not in compiled.is_kept:
-            try:
-                compiled.is_kept[name] = (
-                    self.run(b"keep", source, name, [], [], _KeepingHost()) == 1
-                )
-            except LimitError:
-                compiled.is_kept[name] = False
-        if not compiled.is_kept[name]:
+        if compiled.kept_names is None:
+            compiled.kept_names = self._keep_functions(source)
+        if name not in compiled.kept_names:
             return self.run(b"call", source, name, keys, arguments, host)
         try:
             return self.run(b"call_kept", source, name, keys, arguments, host)
         finally:
             self._reset_function(compiled.body, name)
+
+    def _keep_functions(self, source: bytes) -> set[bytes]:
+        try:
+            names: Any = self.run(b"keep", source, None, [], [b"%d" % len(source)], _KeepingHost())
+        except LimitError:
+            return set()
+        return set(names) if isinstance(names, list) else set()
 
     def run(
         self,

@@ -63,9 +63,7 @@ def compile_source(context: Context, source: bytes, *, is_library: bool) -> None
     """Compiles source code. A failure raises `RefusedError` and costs a whole script budget."""
     steps = MAX_SCRIPT_STEPS
     try:
-        steps = context.keyspace.scripts.sandbox(context.level, context.keyspace.max_memory).check(
-            source, is_library=is_library
-        )
+        steps = context.sandbox().check(source, is_library=is_library)
     finally:
         context.steps += steps
 

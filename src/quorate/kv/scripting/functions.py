@@ -60,7 +60,7 @@ def _fcall(
     library, function = found
     keys, arguments = split_keys(int(numkeys), rest)
     run = partial(
-        context.keyspace.scripts.sandbox(context.level, context.keyspace.max_memory).run_function,
+        context.sandbox().run_function,
         library.source,
         function.name,
         keys,
@@ -118,9 +118,7 @@ def _compile(context: Context, source: bytes, taken: Iterable[bytes]) -> Library
     if context.level >= Since.HIGH_CEILING:
         host.lower_ceiling(SHORT_WORK_MS, "for loading a library")
     try:
-        registered = context.keyspace.scripts.sandbox(
-            context.level, context.keyspace.max_memory
-        ).inspect(source, host)
+        registered = context.sandbox().inspect(source, host)
     except RefusedError as error:
         raise host.cause_of(error) from None
     finally:

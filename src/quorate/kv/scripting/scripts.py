@@ -80,9 +80,7 @@ def compile_source(context: Context, source: bytes, *, is_library: bool) -> None
     most = rules.max_compile_steps + rules.spare_compile_steps
     steps = min(_MOST_STEPS_PER_BYTE * len(source), most)
     try:
-        steps = context.keyspace.scripts.sandbox(context.level, context.keyspace.max_memory).check(
-            source, is_library=is_library
-        )
+        steps = context.sandbox().check(source, is_library=is_library)
     finally:
         context.spend(_COMPILE_STEPS + steps)
 
@@ -119,7 +117,7 @@ def _run(
     is_read_only: bool,
 ) -> Reply:
     sandbox, source = (
-        context.keyspace.scripts.sandbox(context.level, context.keyspace.max_memory),
+        context.sandbox(),
         script.source,
     )
     return ScriptHost(context, script.flags, is_read_only=is_read_only).run(

@@ -15,7 +15,7 @@ import msgspec
 
 from quorate.defragmentation import Mover
 from quorate.kv.data.types.collection import ENCODED_MEMBER_BYTES, MAX_ENCODED_MEMBERS, Parts
-from quorate.kv.data.types.keyed import Keyed
+from quorate.kv.data.types.keyed import MAX_LISTED, Keyed
 from quorate.kv.data.types.packed import (
     EXPIRING_HASH,
     HASH,
@@ -89,7 +89,7 @@ class Hash(Keyed[bytes]):
 
     def set_deadline(self, field: bytes, deadline_ms: int | None) -> None:
         """Sets when an existing field expires, from 1 to 2**53; None for never."""
-        if self._times is None and deadline_ms is not None and self.packs_deadlines:
+        if self._times is None and deadline_ms is not None and self._packs_deadlines:
             self._times = array("Q", [NO_DEADLINE]) * len(self)
         if (times := self._times) is not None and self._search(field) is not None:
             if self._position >= 0:
@@ -136,13 +136,15 @@ class Hash(Keyed[bytes]):
         return strings
 
     @property
-    def packs_deadlines(self) -> bool:
+    def _packs_deadlines(self) -> bool:
         """Whether the hash is packed, and stays so if a field gets a deadline."""
         return self.packed is not None and self.level >= Since.PACKED_DEADLINES
 
     def select(self, names: Sequence[bytes], step: int = 1) -> None:
         if self._times is None:  # a selection would change the positions
             super().select(names, step)
+        elif len(names) > MAX_LISTED * step:  # each search would copy the value again
+            self._unpack()
 
     def pack(self) -> Packed:
         fields, times = super().pack(), self._times

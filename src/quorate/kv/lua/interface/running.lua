@@ -81,9 +81,8 @@ function tasks.call(body, name, keys, arguments)
   return flatten((entry.callback(keys, arguments)))
 end
 
-function tasks.keep(body, name)
-  local entry = load_library(body, true)[name]
-  return flatten(entry and sandbox.keep_function(body, name, entry.callback) and 1 or 0)
+function tasks.keep(body, _, _, arguments)
+  return flatten(sandbox.keep_functions(body, load_library(body, true), tonumber(arguments[1])))
 end
 
 function tasks.call_kept(body, name, keys, arguments)
