@@ -227,15 +227,18 @@ def take_snapshot(programs: Programs, node: int) -> tuple[float, float, float]:
     return size / 1e6, peaks[node].memory_mib, peaks[1].call_s
 
 
-def digest_of(status: NodeStatus) -> str:
-    return status.comparison.digest
-
-
 def compare(programs: Programs) -> None:
+    """Waits until each node has shared a round with another. One node serves during each round."""
+    rounds: dict[int, dict[int, str]] = {}
     with programs.phase("comparison"):
         programs.order(programs.led().leader or 1, b"QUORATE.COMPARE")
-        digests = {digest_of(programs.wait_until(node, digest_of)) for node in (1, 2, 3)}
-    print("  the digests are", "equal" if len(digests) == 1 else "DIFFERENT")
+        while len({node for each in rounds.values() if len(each) > 1 for node in each}) < 3:
+            time.sleep(POLL_S)
+            for node in (1, 2, 3):
+                if (own := programs.request(node, "status").comparison).digest:
+                    rounds.setdefault(own.round_index, {})[node] = own.digest
+    are_equal = all(len({*each.values()}) == 1 for each in rounds.values())
+    print("  the digests are", "equal" if are_equal else "DIFFERENT")
 
 
 def measure(programs: Programs, megabytes: int) -> None:

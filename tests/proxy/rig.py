@@ -80,7 +80,7 @@ class Rig:
 
     def metric(self, name):
         lines = dict(line.rsplit(" ", 1) for line in self.proxy.describe_metrics().splitlines())
-        return int(lines[f"quorate_proxy_{name}"])
+        return float(lines[f"quorate_proxy_{name}"])
 
 
 class _CountedStream:

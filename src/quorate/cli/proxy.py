@@ -1,5 +1,6 @@
 """The options of `quorate proxy`, which gives an application failover and exactly-once writes."""
 
+import asyncio
 import logging
 
 import click
@@ -24,6 +25,7 @@ from quorate.protocol.client_libraries import DEFAULT_TIMEOUT_US
 from quorate.proxy.core.settings import ProxySettings
 from quorate.proxy.server import DRAIN_TIMEOUT_S, ProxyConfig, run_proxy
 from quorate.server.ports.listening import CannotListenError
+from quorate.server.ports.reachability import why_not_served
 from quorate.server.start_checks import check_ports
 from quorate.wire.resp_limits import MIB
 
@@ -177,7 +179,11 @@ def proxy(  # noqa: PLR0913 - its options
         )
         _check(config)
         if check:
+            ports = {"client": config.listen, "http": config.listen_http}
             check_ports({"proxy's": config.listen, "http": config.listen_http}, config.unix_socket)
+            advertised = config.settings.sentinel_address
+            if warning := advertised and asyncio.run(why_not_served("client", advertised, ports)):
+                logging.getLogger("quorate").warning(warning)
             click.echo(f"the proxy for {','.join(servers)} can start")
             return
         has_finished = run_proxy(config)

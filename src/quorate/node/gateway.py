@@ -136,6 +136,15 @@ class OpenConnections(NodePart):
         connection = self._connections.get(connection_id)
         return connection is not None and self._logins.is_unauthenticated(connection.state)
 
+    def permits(self, connection_id: int, arguments: list[bytes]) -> bool:
+        """Whether a client's user may make a call."""
+        connection = self._connections.get(connection_id)
+        return connection is not None and self._authorizer.permits(connection, arguments)
+
+    def key_patterns(self, connection_id: int) -> list[bytes]:
+        """Returns the key patterns in the rules of a client that is logged in."""
+        return self._authorizer.key_patterns(self._connections[connection_id])
+
     def has_other_users(self) -> bool:
         """Whether a client could log in as a user other than `default`."""
         return any(user.is_enabled for user in self._logins.known.users.others)

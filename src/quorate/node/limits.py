@@ -5,7 +5,7 @@ import msgspec
 from quorate.kv.data.events.subscribers import KEPT_MESSAGE_BYTES
 from quorate.protocol.levels import Since
 from quorate.protocol.number_fields import convert_numbers
-from quorate.wire.resp_limits import LargeRequestLimits, RequestLimits
+from quorate.wire.resp_limits import MIB, LargeRequestLimits, RequestLimits
 
 
 class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -124,3 +124,7 @@ class NodeLimits(msgspec.Struct, frozen=True, kw_only=True):
         # The open-file limit lowers `max_connections` only after `fitted` has been computed.
         connections = min(self.max_connections, self.fitted.max_connections)
         return msgspec.structs.replace(self.fitted, max_connections=connections)
+
+
+HIGHEST_LIMITS = NodeLimits(max_key_bytes=2 * MIB, max_large_value_bytes=64 * MIB)
+"""No option lets a node accept more than this."""

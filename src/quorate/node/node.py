@@ -131,6 +131,7 @@ class Node:
             version=self.version,
             refusals=self.meter.refusals,
             disk=self.meter.disk,
+            traffic=self.meter.client_traffic,
             founding=self.founding,
             election_timeout_us=raft_settings.election_timeout_us,
         )

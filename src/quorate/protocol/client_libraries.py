@@ -82,10 +82,23 @@ def library_of(name: bytes, version: bytes, client_name: bytes) -> ClientLibrary
 def _look_up(name: bytes, version: bytes) -> ClientLibrary:
     if not name:
         return UNNAMED
+    match = _match(name, version)
+    return ClientLibrary() if match is None else _LIBRARIES[match.re.pattern]
+
+
+def _match(name: bytes, version: bytes) -> re.Match[bytes] | None:
     text = b"%b %b" % (name.lower(), version)
-    return next(
-        (each for start, each in _LIBRARIES.items() if re.match(start, text)), ClientLibrary()
-    )
+    return next(filter(None, (re.match(start, text) for start in _LIBRARIES)), None)
+
+
+def recognised_name(library: ClientLibrary, name: bytes, version: bytes, client_name: bytes) -> str:
+    """Names a connection's library for an operator, given the result of `library_of`."""
+    if client_name.endswith(NO_RESEND):
+        return NO_RESEND.decode()
+    if not name:
+        return "go-redis" if library is UNNAMED_GO_REDIS else "unnamed"
+    match = _match(name, version)
+    return "unknown" if match is None else re.split(rb"[^a-z.-]", match[0])[0].decode()
 
 
 def may_return_job(command: bytes) -> bool:

@@ -503,6 +503,12 @@ class NodeStatus(msgspec.Struct, frozen=True):
     """The number of requests that the node rejected because of overload, excluding those that
     proxies and clients rejected. The count restarts after 10 minutes without a rejection.
     """
+    commands_per_s: int = 0
+    """The current rate of requests from clients. A proxy's batch counts as one."""
+    snapshot_date_ms: int | None = None
+    """The Unix time of the newest snapshot's last entry; None without a snapshot, or at level 1."""
+    http_address: str = ""
+    """The address of the node's web console; empty if other machines cannot reach one."""
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Makes `dict(status)` return JSON-compatible values. FastAPI also tries that call."""
@@ -595,6 +601,7 @@ class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The memory of the process before it loaded its data."""
     unix_socket: str = ""
     """The path of the node's Unix socket; empty if it has none."""
+    http_address: str = ""
     has_listen_options: bool = False
     client_sockets: tuple[str, ...] = ()
     peer_sockets: tuple[str, ...] = ()

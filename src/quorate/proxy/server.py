@@ -37,6 +37,7 @@ from quorate.client.core.engine.interface import Core
 from quorate.client.core.engine.route import KnownCluster, Profile, Route
 from quorate.client.core.outages import OutageWatch
 from quorate.client.drivers.event_loop import FixedLoopDriver
+from quorate.client.drivers.notices import log_outages
 from quorate.node.monitoring.metrics import family_lines
 from quorate.protocol.addresses import DEFAULT_PORT
 from quorate.proxy.certificates import Certificates, CertifiedDialer, TlsFiles
@@ -44,6 +45,7 @@ from quorate.proxy.client_socket import ProxySocket
 from quorate.proxy.core.links import MAX_POOLED_LINKS, ReplyMeter
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
+from quorate.proxy.core.watch import CHECK_PERIOD_US
 from quorate.proxy.journal_files import JournalFiles, default_directory
 from quorate.proxy.succession import ask_predecessors
 from quorate.runtime.background import report_failure
@@ -148,6 +150,7 @@ class _ProxyServer:
                     raise
                 await stack.enter_async_context(await self._listen())
             notify_systemd("running")
+            self._watch()
             following = asyncio.create_task(self._certificates.follow())
             following.add_done_callback(report_failure)
             stack.callback(following.cancel)
@@ -156,6 +159,11 @@ class _ProxyServer:
             if self._stage is _Stage.DRAINING:
                 await self._drain()
             return await self._finish()
+
+    def _watch(self) -> None:
+        self.call_later(CHECK_PERIOD_US, self._watch)
+        self._proxy.watch.check()
+        log_outages(self._cluster.outages)
 
     async def _listen(self) -> contextlib.AsyncExitStack:
         """Listens on all addresses or on none. Returns a stack that closes the listeners."""

@@ -10,12 +10,13 @@ import msgspec
 from quorate.archive.object_store import ObjectStore
 from quorate.client.connection.access import Access
 from quorate.node.settings import NodeSettings, repr_without
+from quorate.protocol.addresses import is_loopback, parse_address
 from quorate.raft.configuration import Member, NodeId
 from quorate.replica.settings import NEVER
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.runtime.process import UNKNOWN_MEMORY, Memory, cgroup_limit
 from quorate.runtime.tls_settings import TlsSettings
-from quorate.server.ports.listening import UnixSocketSettings
+from quorate.server.ports.listening import UnixSocketSettings, shown_address
 from quorate.server.ports.node_tls import NodeTls
 from quorate.storage.disk import Disk
 from quorate.storage.identity import Identity
@@ -127,6 +128,27 @@ class ServerConfig(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def peer_sockets(self) -> tuple[str, ...]:
         return self.listen_peer or (self.peer_address,)
+
+    @property
+    def ports(self) -> dict[str, tuple[str, ...]]:
+        """The listen addresses of each kind of port."""
+        return {"client": self.client_sockets, "peer": self.peer_sockets, "http": self.listen_http}
+
+    @property
+    def known_addresses(self) -> list[str]:
+        """The addresses of nodes that the options name."""
+        return [*self.join, *(member.peer_address for member in self.members)]
+
+    @property
+    def http_address(self) -> str:
+        """Where others probably find the web console; empty if they cannot."""
+        own = parse_address(self.client_address or self.peer_address)
+        for text in self.listen_http:
+            if (listened := parse_address(text)).is_wildcard:
+                return shown_address((own.host, listened.port))
+            if is_loopback(text) == is_loopback(self.peer_address):
+                return text
+        return ""
 
     def joining(self, servers: tuple[str, ...]) -> ServerConfig:
         """Returns a copy whose `join` begins with these client addresses."""

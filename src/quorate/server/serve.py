@@ -15,7 +15,7 @@ import uvloop
 from quorate.compilation import IS_COMPILED, advice_on_speed
 from quorate.kv.lua.native.loading import REASON_FOR_NO_NATIVE
 from quorate.kv.lua.self_check import check_lua
-from quorate.node.findings.cluster import is_hidden_from_peers, unreachable_reason
+from quorate.node.findings.cluster import is_hidden_from_peers, ports_of, unreachable_reason
 from quorate.node.findings.limits import should_be_compiled
 from quorate.node.memory_plan import MemoryPlan
 from quorate.node.service import TABLE
@@ -28,7 +28,7 @@ from quorate.server.process.defragmentation import Defragmenter
 from quorate.server.process.limits import MemoryLimit, fit_open_files
 from quorate.server.process.memory_tuning import limited_garbage_collection
 from quorate.server.process.signals import handle_signals, notify_systemd
-from quorate.server.start_checks import check_no_data_left_behind
+from quorate.server.start_checks import check_no_data_left_behind, unserved_addresses
 from quorate.server.web.port import serving_http
 from quorate.server.web.site import Site
 from quorate.wire.resp_limits import MIB
@@ -67,6 +67,8 @@ class _Server:
         config, life, tls = self._config, self._life, self._life.tls
         handle_signals(life.stop.signal, log.info, None if tls is None else tls.reload)
         host = config.client_address.rpartition(":")[0]
+        for warning in await unserved_addresses(config):
+            log.warning(warning)
         # Start HTTP first, so that health checks work while the node waits for its cluster.
         async with serving_http(config.listen_http, self._site.answer, tls, host=host):
             await life.run()
@@ -136,6 +138,5 @@ def _log_address_advice(config: ServerConfig, status: NodeStatus) -> None:
         )
     if status.has_listen_options or (is_member and is_hidden_from_peers(status)):
         return  # the finding `address-unreachable` reports it
-    others = [*config.join, *(member.peer_address for member in config.members)]
-    if advice := unreachable_reason(status, others):
+    if advice := unreachable_reason(config.node, ports_of(status), config.known_addresses):
         log.warning("%s; %s", advice.cause, advice.action)

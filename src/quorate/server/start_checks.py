@@ -13,9 +13,13 @@ import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from quorate.node.findings.cluster import Ports, unreachable_reason
+from quorate.node.findings.limits import MEMORY_TOLERANCE
+from quorate.node.memory_plan import MemoryPlan
 from quorate.protocol.addresses import parse_address
 from quorate.runtime.files.data_directory import naming_misplaced_data
 from quorate.runtime.files.system_errors import advice_on, cause_of
+from quorate.runtime.stores.directory import DirectoryStore
 from quorate.server.config import ServerConfig, StartError, check_identity
 from quorate.server.ports.listening import (
     CannotListenError,
@@ -24,8 +28,10 @@ from quorate.server.ports.listening import (
     listen,
 )
 from quorate.server.ports.node_tls import NodeTls
+from quorate.server.ports.reachability import is_elsewhere, resolved, why_not_served
 from quorate.storage.errors import DirectoryAccessError, NoDataError
 from quorate.storage.identity import FILE_NAME, Identity, decode_identity
+from quorate.wire.resp_limits import MIB
 
 
 def check_node(config: ServerConfig) -> list[str]:
@@ -51,14 +57,66 @@ def check_node(config: ServerConfig) -> list[str]:
         tls = NodeTls(config.tls, config.node, config.peer_address)
         if cluster_id := config.initialize if identity is None else identity.cluster_id:
             tls.set_cluster(cluster_id)
-    ports = {"client": config.client_sockets, "peer": config.peer_sockets}
-    check_ports({**ports, "http": config.listen_http}, config.unix_socket)
-    if not _is_local(config.peer_address):
+        warnings += [*tls.expiry_warnings(), tls.why_not_valid_for(config.client_address)]
+    check_ports(config.ports, config.unix_socket)
+    warnings += asyncio.run(_address_warnings(config))
+    warnings += [config.exposure, _max_memory_warning(config), _archive_warning(config)]
+    return [*filter(None, warnings)]
+
+
+async def unserved_addresses(config: ServerConfig) -> list[str]:
+    """Returns warnings about listen options that do not fit the advertised addresses."""
+    advertised = {
+        "client": config.listen_client and config.client_address,
+        "peer": config.listen_peer and config.peer_address,
+    }
+    reasons = [
+        await why_not_served(kind, address, config.ports)
+        for kind, address in advertised.items()
+        if address
+    ]
+    return [*filter(None, reasons)]
+
+
+async def _address_warnings(config: ServerConfig) -> list[str]:
+    warnings = await unserved_addresses(config)
+    if await is_elsewhere(config.peer_address):
         warnings.append(
             f"node {config.node} has the address {config.peer_address}, which is not this "
             "machine's: check the node's id, unless the other nodes reach it through NAT"
         )
+    ports: Ports = {
+        config.peer_address: await resolved(config.peer_sockets),
+        config.client_address: await resolved(config.client_sockets),
+    }
+    if advice := unreachable_reason(config.node, ports, config.known_addresses):
+        warnings.append(f"{advice.cause}; {advice.action}")
     return warnings
+
+
+def _max_memory_warning(config: ServerConfig) -> str:
+    limit, plan = config.settings.max_memory, MemoryPlan(config.memory.size)
+    if limit and limit < MIB:
+        return f"maxmemory is only {limit} bytes, so writes will fail: give a unit, as in 2GiB"
+    if limit and config.memory.size and limit > plan.max_memory * MEMORY_TOLERANCE:
+        return f"writes can crash this node, unless maxmemory is at most {plan.max_memory // MIB}mb"
+    return ""
+
+
+def _archive_warning(config: ServerConfig) -> str:
+    if config.archive is not None and isinstance(store := config.archive.store, DirectoryStore):
+        existing = _nearest_existing(Path(store.location("")))
+        try:
+            next(existing.iterdir(), None)  # fails for a file
+            _check_writable(existing)
+        except OSError as error:
+            return f"the archive cannot be written to {store.location('')}: {cause_of(error)}"
+    return ""
+
+
+def _nearest_existing(path: Path) -> Path:
+    """Returns the directory below which a start would create the missing ones."""
+    return next(each for each in (path, *path.parents) if os.path.lexists(each))
 
 
 def check_no_data_left_behind(config: ServerConfig) -> None:
@@ -81,8 +139,7 @@ def _read_identity(directory: Path) -> Identity | None:
     """Returns None if the node would find no identity. Checks that it could write its files."""
     path = directory.absolute()
     try:
-        # A start creates the missing directories.
-        existing = next(each for each in (path, *path.parents) if os.path.lexists(each))
+        existing = _nearest_existing(path)
         names = {each.name for each in existing.iterdir()} if existing == path else set()
         _check_writable(existing)
         if FILE_NAME not in names:
@@ -100,14 +157,6 @@ def _check_writable(path: Path) -> None:
     if not os.access(path, os.W_OK) and os.path.lexists(path):  # a node may have just removed it
         code = errno.EROFS if os.statvfs(path).f_flag & os.ST_RDONLY else errno.EACCES
         raise OSError(code, os.strerror(code))
-
-
-def _is_local(address: str) -> bool:
-    try:
-        check_ports({"peer": [address]}, None)
-    except CannotListenError as error:
-        return getattr(error.__cause__, "errno", None) != errno.EADDRNOTAVAIL
-    return True
 
 
 def check_ports(ports: Mapping[str, Sequence[str]], unix: UnixSocketSettings | None) -> None:

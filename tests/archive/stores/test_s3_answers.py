@@ -1,5 +1,6 @@
 """The store in S3 with answers that MinIO does not give, from a web server of the test."""
 
+import contextlib
 import socket
 import subprocess
 import sys
@@ -225,3 +226,27 @@ sys.stdin.read()
         ):
             assert process.communicate() == (b"", None)
     assert process.returncode == 0
+
+
+class Echoed(dict):
+    """The headers of an object, with the metadata that its upload began with."""
+
+    def __init__(self, server):
+        self._server = server
+
+    def __ror__(self, headers):
+        _, first, _ = self._server.requests[0]
+        return headers | {name: text for name, text in first.items() if "-meta-" in name}
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+def test_upload_that_the_server_has_forgotten_succeeds_if_the_object_is_its_own(
+    server, store, is_older
+):
+    """MinIO answers so if the reply to an earlier attempt was lost."""
+    begun = b"<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>"
+    found = {"x-amz-meta-quorate-upload": "other"} if is_older else Echoed(server)
+    server.answers = [(200, {}, begun), *[(200, ETAG, b"")] * 2, error(404, "NoSuchUpload", "No.")]
+    server.answers.append((200, found, b""))
+    with pytest.raises(ArchiveError) if is_older else contextlib.nullcontext():
+        store.put("a/b", ReadableBytes(bytes(PART_BYTES + 1)))

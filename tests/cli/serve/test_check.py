@@ -9,7 +9,8 @@ from tests.cli.serve.test_errors import Node, refusal
 from tests.support.eventually import HANG_S
 from tests.support.running import QUORATE, quorate
 
-from quorate.runtime.net.local_ports import free_ports, is_held_by_other_user
+from quorate.protocol.addresses import parse_address
+from quorate.runtime.net.local_ports import free_ports, is_held_by_stranger
 from quorate.server.ports.listening import CannotListenError, UnixSocketSettings
 from quorate.server.start_checks import check_ports
 
@@ -69,6 +70,50 @@ def test_a_check_notices_the_id_of_another_machine(node):
     assert b"192.0.2.1:8001, which is not this machine's" in done.stderr
 
 
+def warnings_of(*arguments):
+    done = quorate(*arguments, "--initialize=c", "--check")
+    assert done.returncode == 0, done.stderr
+    return done.stderr.decode()
+
+
+def test_a_check_compares_listen_options_with_the_advertised_addresses(node):
+    other = f"127.0.0.1:{free_ports(1)[0]}"
+    swapped = (f"--listen-peer={node.client}", f"--listen-client={node.peer}")
+    assert f"{node.client}, which is its peer port" in warnings_of(*node.arguments, *swapped)
+    moved = (*node.arguments, f"--listen-client={other}")
+    assert f"{node.client}, which nothing listens on" in warnings_of(*moved)
+    with socket.create_server(parse_address(node.client)):  # a forwarder
+        assert not warnings_of(*moved)
+    named = node.client.replace("127.0.0.1", "localhost")
+    assert "advertises" not in warnings_of(*node.arguments, f"--listen-client={named}")
+
+
+def test_a_check_warns_of_what_the_running_node_would_report(node, tmp_path):
+    (tmp_path / "file").touch()
+    text = warnings_of(*node.arguments, "--maxmemory=512", f"--archive={tmp_path}/file/archive")
+    assert "maxmemory is only 512 bytes" in text
+    assert "the archive cannot be written" in text
+    assert "can crash" in warnings_of(*node.arguments, "--maxmemory=1GiB", "--memory=1GiB")
+    assert not warnings_of(*node.arguments, "--maxmemory=64MiB", f"--archive={tmp_path}/a/b")
+    assert "${HOME} in" in refusal(*node.arguments, "--data-dir=${HOME}/q", "--check", status=2)
+
+
+def test_a_check_tries_the_certificate(node, tmp_path):
+    member = f"--member=1={node.peer},{node.client}"
+    options = ("--initialize=c", member, "--days=2", f"--tls-dir={tmp_path}/tls")
+    assert quorate("cert", "cluster", *options).returncode == 0
+    moved = member.replace(",127.0.0.1", ",127.0.0.9")
+    text = warnings_of(*node.arguments[:-1], moved, f"--tls-dir={tmp_path}/tls")
+    assert "renew it" in text
+    assert "is not valid for 127.0.0.9" in text
+
+
+def test_a_port_of_another_program_is_not_free(node):
+    with socket.create_server(parse_address(node.client)):
+        proxy = ("proxy", f"--listen={node.client}", f"--servers={node.peer}")
+        assert "already in use" in refusal(*proxy, "--check", status=1)
+
+
 def test_a_port_is_free_only_if_this_user_holds_it(monkeypatch):
     with socket.create_server(("127.0.0.1", 0)) as server:
         ports = {"client": [f"127.0.0.1:{server.getsockname()[1]}"]}
@@ -85,7 +130,7 @@ def test_another_user_may_hold_the_port_on_another_address(monkeypatch):
     with socket.create_server(("127.0.0.2", 0)) as redis:
         port = redis.getsockname()[1]
         monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
-        held = [is_held_by_other_user(host, port) for host in ("127.0.0.1", "127.0.0.2", "::")]
+        held = [is_held_by_stranger(host, port) for host in ("127.0.0.1", "127.0.0.2", "::")]
     assert held == [False, True, True]
 
 

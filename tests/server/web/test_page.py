@@ -52,6 +52,16 @@ def confirm(browser, result):
     browser.press(Keys.ESCAPE)
 
 
+def buttons(browser, within="main"):
+    found = browser.driver.find_elements("css selector", f"{within} button")
+    return [each.text for each in found if each.is_displayed()]
+
+
+def log_in(browser, name):
+    browser.find("[name=user]").send_keys(Keys.CONTROL, "a", Keys.NULL, name, Keys.TAB, "pw\n")
+    browser.find("#account", f"Log out {name}")
+
+
 def test_looking(browser, single, port):
     client = single.redis(1)
     client.client_setname("<b>shop</b>")
@@ -83,7 +93,7 @@ def test_looking(browser, single, port):
     browser.click(".names a", MARKUP)
     browser.find("td", r"Grü\\\xff\xe2\x80\xae")
     assert not browser.driver.find_elements("css selector", "main img")
-    browser.click("[name=contains]")
+    browser.click("[name=substring]")
     browser.press(r"\xfe", Keys.ENTER)
     browser.find("[role=status]", "1 key")
     browser.click(".names a", r"shop:\x00\xfe")
@@ -114,7 +124,7 @@ def test_locks_and_feeds(browser, single, port):
         with clerk.election(MARKUP, ttl=600).lead(f"<b>{MARKUP}") as held, clerk.lock("other"):
             browser.driver.get(f"http://{port.address}/#locks")
             browser.find("[role=status]", "2 locks")
-            browser.click("[name=contains]")
+            browser.click("[name=substring]")
             browser.press("<img", Keys.ENTER)
             browser.find("[role=status]", "1 of 2 locks")
             browser.find(".lock h2", MARKUP)
@@ -129,6 +139,7 @@ def test_locks_and_feeds(browser, single, port):
         assert not browser.driver.find_elements("css selector", "main img")
         browser.click("td a", stream)
         browser.find("td", f"key {MARKUP}1")
+        assert buttons(browser, ".value") == ["Refresh"]
         client.execute_command("QUORATE.FEED", "DEL", stream)
         client.delete(f"{MARKUP}1")
 
@@ -148,6 +159,7 @@ def test_changing_keys(browser, single, port):
     browser.click("button", "Edit")
     browser.click("dialog .primary")
     browser.find("dialog .notice.bad", "has changed")
+    browser.find("dialog pre", "ABC")
     browser.press(Keys.ESCAPE)
     browser.find("pre", "ABC")
     browser.click("button", "Edit")
@@ -160,16 +172,132 @@ def test_changing_keys(browser, single, port):
     browser.click("dialog .primary")
     browser.find("dialog .notice.bad", "too large for the page")
     browser.press(Keys.ESCAPE)
+    browser.click("button", "Edit")
+    browser.click("button", "Discard it")
+    browser.press(Keys.ESCAPE)
 
     browser.click("button", "Time to live")
     browser.press("9000")
     confirm(browser, "is set")
-    browser.find("dd", "in 2.5 h")
+    browser.find("dd", "2.5 h later")
     browser.click("button", "Delete")
     confirm(browser, "deleted")
     browser.find("[role=status]", "0 keys")
     assert client.dbsize() == 0
     client.close()
+
+
+def test_keys_are_found_read_and_refreshed(browser, single, port):
+    client = redis.Redis(*single.address(1), db=3)
+    text = "\u2764\ufe0f 1\ufe0f\u20e3 \U0001f469\u200d\U0001f4bb 山田\u3000太郎 oui\xa0!"
+    client.mset({f"user:{number}": text for number in range(1, 3000)})
+    client.hset("long", mapping={"description": "word " * 4000 + "END"})
+    client.hset("huge", "field", bytes(9 << 20))
+    browser.driver.get(f"http://{port.address}/#keys?prefix=user:1")
+    browser.find("select").send_keys("3")
+    assert browser.find(".names a").text == "user:1"
+    browser.click("button", "Search further")
+    eventually(lambda: int(browser.find("[role=status]").text.split()[0]) > 200, "more are found")
+    listed = browser.find("[role=status]").text
+    browser.click(".names a")
+    assert browser.find("pre").get_attribute("textContent") == text
+    browser.press(Keys.TAB)
+    assert browser.driver.switch_to.active_element.text == "Refresh"
+    client.set("user:1", "a\u200db")
+    browser.click(".names a")
+    browser.find("pre", r"a\xe2\x80\x8db")
+    client.pexpire("user:1", 1500)
+    browser.click("button", "Refresh")
+    browser.find(".value .notice", "no such key")
+    browser.click("button", "New string")
+    assert browser.find("dialog h2").text == "New string in database 3"
+    browser.driver.back()
+    eventually(lambda: not browser.driver.find_elements("css selector", "dialog"), "it is closed")
+    assert browser.find("[role=status]").text == listed
+    browser.click("form .primary")
+    eventually(lambda: browser.find(".names a").text != "user:1", "the search is repeated")
+
+    browser.emulate(width=360, height=700)
+    browser.driver.get(f"http://{port.address}/#keys?database=3&key=long")
+    browser.click("button", "Show long values")
+    eventually(lambda: "END" in browser.find(".long").get_attribute("textContent"), "all is shown")
+    assert browser.find("td span", "description").rect["height"] < 30
+    assert browser.find(".names").rect["y"] < 1500
+    browser.click(".names a", "huge")
+    browser.find(".value .notice", "too large")
+    assert "Delete" in buttons(browser)
+    client.flushdb()
+    client.close()
+
+
+def test_typed_text_is_not_lost(browser, tmp_path):
+    with running_cluster(tmp_path, nodes=1) as cluster, cluster.redis(1) as client:
+        client.set("k", "old")
+        client.execute_command("ACL SETUSER team:ann on >pw ~* +@all")
+        browser.driver.get(f"http://{port_of(cluster).address}/#keys?key=k")
+        browser.click("#account")
+        log_in(browser, "team:ann")
+        browser.click("button", "Edit")
+        browser.find("textarea").send_keys(Keys.END, " and mine")
+        client.execute_command("ACL SETUSER team:ann off")
+        browser.find("h1", "Log in")
+        client.execute_command("ACL SETUSER team:ann on")
+        log_in(browser, "team:ann")
+        browser.click("button", "Edit")
+        client.set("k", "theirs")
+        browser.click("dialog .primary")
+        browser.find("dialog pre", "theirs")
+        confirm(browser, "saved")
+        assert client.get("k") == b"old and mine"
+
+
+def test_users_are_offered_only_what_they_may_do(browser, tmp_path):
+    with running_cluster(tmp_path) as cluster, cluster.redis(cluster.leader()) as client:
+        follower, other = cluster.followers()
+        client.set("k", "v")
+        client.execute_command("ACL SETUSER reader on >pw ~* +@read")
+        client.execute_command("ACL SETUSER watcher on >pw +quorate.status")
+        browser.driver.get(f"http://{port_of(cluster, follower).address}/")
+        browser.click("#account")
+        log_in(browser, "reader")
+        assert browser.find("nav").text.split() == ["Keys", "Feeds"]
+        browser.click(".names a")
+        browser.find("pre", "v")
+        assert buttons(browser) == ["Search", "Refresh"]
+
+        browser.click("#account")
+        log_in(browser, "watcher")
+        browser.find("main", "may not see this section")
+        browser.click("nav a", "Overview")
+        browser.find(".verdict.good", "may not see the other nodes")
+        browser.find(".node", "not visible")
+        for section in ("Members", "Snapshots"):
+            browser.click("nav a", section)
+            browser.find("td", f"Node {other}")
+            assert not buttons(browser)
+        with cluster.redis(follower) as own:
+            assert own.acl_log() == []
+
+
+def test_silent_node_points_to_the_others(browser, tmp_path):
+    with running_cluster(tmp_path) as cluster:
+        leader, (other, _) = cluster.leader(), cluster.followers()
+        port = port_of(cluster, leader)
+        port.call("snapshot")
+        browser.driver.get(f"http://{port.address}/#snapshots")
+        age = browser.find("tr:has(.good) [data-heading^=Age]")
+        first = age.text
+        eventually(lambda: age.text != first, "the snapshot gets older")
+        with cluster.paused(leader):
+            browser.find("#silence", cluster.servers[other - 1])
+            assert not browser.driver.find_element("tag name", "main").is_displayed()
+        browser.find("h1", "Snapshots")
+        cluster.kill(leader)
+        browser.click("#silence a", f"node {other}")
+        browser.find("h1", "serves without 1 of its 3 nodes")
+        cluster.kill(*{1, 2, 3} - {leader, other})
+        browser.find("h1", "does not serve")
+        assert "cluster is down" in port_of(cluster, other).call("create", key=b"k", value=b"").text
 
 
 def test_operating(browser, downloads, tmp_path):
@@ -204,6 +332,11 @@ def test_operating(browser, downloads, tmp_path):
             confirm(browser, "node 3 is a member")
             browser.click("[aria-label='Make leader: node 3']")
             confirm(browser, "node 3 leads")
+            browser.find("tr:last-child .badge", "leader")
+            assert browser.driver.switch_to.active_element.text != "Remove"
+            assert (
+                "is a voter already" in port_of(cluster, follower).call("add", address=client).text
+            )
             assert "sent: QUORATE.ASK" in cluster.log(follower)
 
             cluster.kill(leader)
@@ -215,8 +348,7 @@ def test_operating(browser, downloads, tmp_path):
         browser.click("nav a", "Overview")
         browser.find(".verdict.bad", "2 of the 2 voters are needed")
         cluster.kill(follower)
-        browser.find("#trouble", "This node does not answer")
-        browser.find(".verdict.plain", "The state of the cluster is unknown")
+        browser.find("#silence", f"Node {follower} does not answer")
 
 
 def test_cluster_whose_disk_hangs_is_not_said_to_serve(browser, tmp_path):

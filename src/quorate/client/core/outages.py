@@ -11,7 +11,7 @@ message is shown unchanged.
 
 import re
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from quorate.protocol.addresses import DEFAULT_PORT, is_loopback, parse_address
@@ -40,6 +40,8 @@ class OutageWatch:
     Attributes:
         notices: the lines that a driver has yet to log, oldest first.
         lost_elements: the number of abandoned pops that may have lost their elements.
+        count: the number of outages that were reported.
+        served_at: when a node last answered; 0 if none has.
     """
 
     def __init__(self, port_example: str = _PORT_EXAMPLE) -> None:
@@ -48,12 +50,34 @@ class OutageWatch:
         self.lost_elements = 0
         # The time and message of the last failure at each address.
         self._failures: dict[str, tuple[int, str]] = {}
-        self._served_at = 0
+        self.count = 0
+        self.served_at = 0
         self._warned_at: int | None = None
         self._began_at: int | None = None  # when the outage started; None until it is reported
+        self._troubled_at = 0  # when a call last failed or waited
+        self._is_explained = False  # whether a warning has given the causes of this outage
+
+    @property
+    def lasted_us(self) -> int:
+        """How long calls have failed or waited in the present outage; 0 outside one."""
+        return 0 if self._began_at is None else self._troubled_at - self._began_at
+
+    def note_stall(self, since: int, now: int) -> None:
+        """Reports an outage whose causes are not known yet. The proxy reports even short ones."""
+        self._troubled_at = now
+        if self._began_at is None:
+            self._begin(since)
+            self.notices.append("no Quorate node answers, so commands are waiting")
+
+    def _begin(self, since: int) -> int:
+        if self._began_at is None:
+            self._began_at = since
+            self.count += 1
+        return self._began_at
 
     def note_failure(self, address: str, failure: object, now: int) -> None:
         self._failures[address] = now, str(failure)
+        self._troubled_at = now
 
     def note_lost_element(self, cause: object) -> None:
         self.lost_elements += 1
@@ -67,10 +91,10 @@ class OutageWatch:
             waiting_since: when its call began, or last made progress.
             now: the time in microseconds.
         """
-        interval_us = MIN_INTERVAL_US if self._began_at is None else REMINDER_US
+        interval_us = REMINDER_US if self._is_explained else MIN_INTERVAL_US
         if self._warned_at is not None and now - self._warned_at < interval_us:
             return
-        since = max(waiting_since, self._served_at)
+        since = max(waiting_since, self.served_at)
         latest = self._failures.copy()
         failures = {
             address: latest[address][1]
@@ -79,28 +103,37 @@ class OutageWatch:
         }
         if not failures or now - since < self._patience_us(addresses, len(failures)):
             return
-        self._warned_at = now
-        began_at = self._began_at = since if self._began_at is None else self._began_at
+        self._warned_at, self._is_explained, began_at = now, True, self._begin(since)
         duration = f" for {seconds} s" if (seconds := (now - began_at) // 1_000_000) else ""
         warning = f"no Quorate node has served{duration}; still trying"
-        advice = advice_on(failures, self._port_example)
+        advice = advice_on(failures, self._port_example, has_served=self.served_at > 0)
         self.notices.append(f"{warning} ({describe_failures(failures)}){advice and '. '}{advice}")
 
     def note_served(self, now: int) -> None:
         """Records that a node has answered a call, which ends an outage."""
-        self._served_at = now
+        self.served_at = now
         if (began_at := self._began_at) is not None:
-            self._began_at = None
-            self._failures = {}
-            seconds = (now - began_at) // 1_000_000
-            self.notices.append(f"a Quorate node serves again, after {seconds} s")
+            self._began_at, self._is_explained, self._failures = None, False, {}
+            if now - self._troubled_at > MAX_WAIT_US:  # no call has tried meanwhile
+                duration = f"at least {_seconds(self._troubled_at - began_at)}"
+            else:
+                duration = _seconds(now - began_at)
+            self.notices.append(f"a Quorate node serves again, after {duration}")
 
     def _patience_us(self, addresses: Sequence[str], failed: int) -> int:
         if failed < len(addresses):
             return MAX_WAIT_US
-        if not self._served_at and all(map(is_default_of_redis, addresses)):
+        if not self.served_at and all(map(is_default_of_redis, addresses)):
             return 0  # the application probably gave no address, so waiting will not help
         return MIN_WAIT_US
+
+
+def _seconds(duration_us: int) -> str:
+    return (
+        f"{duration_us // 1_000_000} s"
+        if duration_us >= 2_000_000
+        else f"{duration_us / 1e6:.1f} s"
+    )
 
 
 REDIS_PORT = 6379
@@ -168,7 +201,9 @@ def describe_failures(failures: Mapping[str, str]) -> str:
     return "; ".join(f"{', '.join(each)}: {text}" for text, each in addresses.items())
 
 
-def advice_on(failures: Mapping[str, str], port_example: str = _PORT_EXAMPLE) -> str:
+def advice_on(
+    failures: Mapping[str, str], port_example: str = _PORT_EXAMPLE, *, has_served: bool = False
+) -> str:
     """Returns advice for failures keyed by address; empty if no failure is recognized."""
     causes = set(map(_cause_of, failures.values()))
     if causes == {_REFUSED} and all(map(is_default_of_redis, failures)):
@@ -176,9 +211,14 @@ def advice_on(failures: Mapping[str, str], port_example: str = _PORT_EXAMPLE) ->
             f"{REDIS_PORT} is the default port of Redis clients: after `quorate up`, give the port "
             f"{DEFAULT_PORT}, as in {port_example}"
         )
-    if causes == {_REFUSED} and all(map(is_loopback, failures)):
+    is_local_trial = not has_served and all(map(is_loopback, failures))
+    if causes == {_REFUSED} and is_local_trial and DEFAULT_PORT in _ports(failures):
         return "Start a cluster with `quorate up`, or correct the addresses"
     return next((cause.advice for cause in _CAUSES if cause in causes), "")
+
+
+def _ports(addresses: Iterable[str]) -> list[int]:
+    return [parse_address(address).port for address in addresses]
 
 
 def is_default_of_redis(address: str) -> bool:

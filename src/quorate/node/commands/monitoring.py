@@ -50,7 +50,8 @@ class MonitorWatch(NodePart):
         self.wake()
 
     def advance(self, _turn: Turn) -> None:
-        forbidden = self._monitors.forbidden(self.parts.get(Authorizer).may_monitor)
+        permits = self.parts.get(Authorizer).permits
+        forbidden = self._monitors.forbidden(lambda each: permits(each, [b"MONITOR"]))
         self.parts.get(ConnectionTable).killed.extend(forbidden)
         if not self._monitors.count:
             self.sleep()

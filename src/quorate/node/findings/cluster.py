@@ -356,7 +356,7 @@ def _stored_by(voters: list[MemberStatus], leader: NodeStatus) -> Iterator[int]:
 def _address_unreachable(status: NodeStatus) -> Iterator[Occurrence]:
     if _misses_leader(status) and is_hidden_from_peers(status):
         others = [member.peer_address for member in status.members if member.id != status.id]
-        if found := unreachable_reason(status, others):
+        if found := unreachable_reason(status.id, ports_of(status), others):
             # With --listen-* options, a proxy may be forwarding to the node. A term above 0 shows
             # that the node was reachable before.
             is_sure = status.term == 0 and not status.has_listen_options
@@ -375,27 +375,31 @@ def _address_outdated(status: NodeStatus) -> Iterator[Occurrence]:
         yield found
 
 
+type Ports = dict[str, Sequence[str]]
+"""The addresses of a node's sockets, by the address that it advertises for them."""
+
+
+def ports_of(status: NodeStatus) -> Ports:
+    return {status.peer_address: status.peer_sockets, status.client_address: status.client_sockets}
+
+
 def is_hidden_from_peers(status: NodeStatus) -> bool:
     """Whether a node listens for peers only on loopback addresses."""
     return bool(status.peer_sockets) and _are_local(status.peer_sockets)
 
 
-def unreachable_reason(status: NodeStatus, others: Sequence[str]) -> Occurrence | None:
+def unreachable_reason(node: int, ports: Ports, others: Sequence[str]) -> Occurrence | None:
     """Returns why no other machine can connect to a node, given the addresses of the others.
 
     Returns None if they can connect, or if all nodes run on one machine. A usual cause: on Debian,
     `/etc/hosts` gives a machine's own name the address 127.0.1.1.
     """
-    ports = (
-        (status.peer_address, status.peer_sockets),
-        (status.client_address, status.client_sockets),
-    )
-    hidden = {address: sockets for address, sockets in ports if sockets and _are_local(sockets)}
+    hidden = {address: each for address, each in ports.items() if each and _are_local(each)}
     if not hidden or _are_local([*hidden, *others]):
         return None
     listens = " and ".join(socket for sockets in hidden.values() for socket in sockets)
     return Occurrence(
-        f"no other machine reaches node {status.id} at {' and '.join(hidden)}: it listens only on "
+        f"no other machine reaches node {node} at {' and '.join(hidden)}: it listens only on "
         f"{listens}, inside its machine",
         action="give it the address of its machine"
         if _are_local(list(hidden))

@@ -13,7 +13,7 @@ from quorate.wire.resp_limits import MIB
 LIMITS = FindingFamily()
 
 _NEARLY_FULL = 0.9
-_MEMORY_TOLERANCE = 1.1
+MEMORY_TOLERANCE = 1.1
 """Machines of the same nominal size report slightly different amounts of memory."""
 
 
@@ -27,7 +27,7 @@ _MEMORY_TOLERANCE = 1.1
 def _memory_unprotected(status: NodeStatus) -> Iterator[Occurrence]:
     safe, limit = MemoryPlan(status.memory_bytes).max_memory_at(status.level), status.max_memory
     # A cluster without data and without a limit may be new, and about to get one.
-    is_safe = limit <= safe * _MEMORY_TOLERANCE if limit else not status.data_bytes
+    is_safe = limit <= safe * MEMORY_TOLERANCE if limit else not status.data_bytes
     if is_safe or not status.memory_bytes or status.is_replaying:
         return
     cause = f"maxmemory is {limit // MIB}mb" if limit else "the cluster has no maxmemory"
@@ -48,7 +48,7 @@ def _memory_unprotected(status: NodeStatus) -> Iterator[Occurrence]:
     "previous limit",
 )
 def _memory_lowered(status: NodeStatus) -> Iterator[Occurrence]:
-    if status.planned_memory_bytes > status.memory_bytes * _MEMORY_TOLERANCE:
+    if status.planned_memory_bytes > status.memory_bytes * MEMORY_TOLERANCE:
         yield Occurrence(
             f"its limits were sized for {status.planned_memory_bytes // MIB} MiB of memory, but "
             f"its cgroup now allows {status.memory_bytes // MIB} MiB"

@@ -19,7 +19,7 @@ from quorate.kv.reads import Query
 from quorate.node.calls.refusals import Refusals
 from quorate.node.findings.tracker import FindingTracker
 from quorate.node.monitoring.load import LoadMeter
-from quorate.node.monitoring.meter import DiskMeter
+from quorate.node.monitoring.meter import DiskMeter, Traffic
 from quorate.node.monitoring.serving_state import ServingState
 from quorate.node.service import machine_of
 from quorate.protocol.addresses import parse_address
@@ -98,6 +98,7 @@ class Overview:
         version: ClusterVersion | None,
         refusals: Refusals,
         disk: DiskMeter,
+        traffic: Traffic,
         founding: Founding,
         election_timeout_us: int,
     ) -> None:
@@ -116,6 +117,7 @@ class Overview:
         self._version = version
         self._refusals = refusals
         self._disk = disk
+        self._traffic = traffic
         self._server: ServerFacts | None = None
         self._replica = replica
         self._raft = replica.raft
@@ -305,6 +307,9 @@ class Overview:
             starved_percent=self.load.starved_percent,
             throttled_percent=self.load.throttled_percent,
             overload_rejections=self._refusals.count_recent_overload(now),
+            commands_per_s=round(self._traffic.rates(now).commands),
+            snapshot_date_ms=self._snapshot_date_ms(),
+            http_address=info.http_address,
         )
 
     def _overruns(self, figures: Figures, now: int) -> tuple[OverrunStatus, ...]:
@@ -348,6 +353,11 @@ class Overview:
             return None
         # The snapshot is newer than the state while it is being restored.
         return max(0, self._replica.state.time_ms - self._raft.snapshot.time_ms)
+
+    def _snapshot_date_ms(self) -> int | None:
+        offset_ms = self._replica.state.calendar.offset_ms
+        is_known = self._raft.snapshot_size and offset_ms
+        return self._raft.snapshot.time_ms + offset_ms if is_known else None
 
     def _restoring(self) -> SnapshotProgress | None:
         raft = self._raft

@@ -23,8 +23,9 @@ from quorate.client.core.pipelines.requests import FREELY, LinkRequest, Repeat, 
 from quorate.client.core.pipelines.subscriber import MAX_UNREAD_BYTES
 from quorate.node.calls.replies import UNKNOWN
 from quorate.node.definitions.parser import Parser
-from quorate.node.limits import NodeLimits
+from quorate.node.limits import HIGHEST_LIMITS
 from quorate.node.parts import COMMAND_TABLE
+from quorate.protocol.client_libraries import recognised_name
 from quorate.proxy.core.buffers import BufferLimit, ClientBuffers
 from quorate.proxy.core.checks import Checks
 from quorate.proxy.core.client_links import ClientLinks
@@ -94,7 +95,7 @@ class ProxyClients:
         journal = None if journals is None else Journal(journals, route.pin, self.counters)
         self.undelivered = Undelivered(host, self.links, self.jobs, journal)
         self.recovery = Recovery(host, self.links, self.undelivered, self.counters, journals)
-        self.parser = Parser(COMMAND_TABLE, NodeLimits())
+        self.parser = Parser(COMMAND_TABLE, HIGHEST_LIMITS)  # each node enforces its own
         self.parser.set_level(max(each.level for each in COMMAND_TABLE.commands.values()))
         self.resends = ExpectedResends(host, self.links, self.jobs)
         self.login_attempts = LoginAttempts()
@@ -268,6 +269,15 @@ class ProxyClient:
             host = self.shared.host
             self._invalidations = ClientInvalidations(host, self.links, self.execution, self.output)
         return self._invalidations
+
+    @property
+    def library_name(self) -> str:
+        return recognised_name(self.habits.library, *self.context.names)
+
+    @property
+    def timeout_us(self) -> int:
+        """How long its commands may wait for the cluster; 0 for no limit."""
+        return self.pipeline.timeout_us
 
     def now(self) -> int:
         return self.shared.host.now()
@@ -533,8 +543,10 @@ class ProxyClient:
         if pops and self._is_too_late(pops[-1]):
             self._put_back(pops[::-1])
             replies, pops = [UNKNOWN] * len(replies), []
-            self.shared.counters.count_error(UNKNOWN, len(replies))
+            self.shared.counters.count_error(UNKNOWN, "late", len(replies))
         self.shared.counters.count_commands(len(replies))
+        if self.input.has_large_commands:
+            self.shared.counters.count_if_too_large(replies)
         if self.links.has_written:
             self.pipeline.note_write()
         self.pipeline.note_replies(len(replies))

@@ -45,9 +45,9 @@ def client_command(client: ProxyClient, words: Words) -> Exchange[bytes]:
         case b"GETNAME":
             return encode_reply(client.context.names[-1] or None, client.protocol)
         case b"INFO":
-            return encode_bulk(_describe(client))
+            return encode_bulk(_describe(client) + b"\n")  # go-redis rejects unknown fields here
         case b"LIST":
-            return encode_bulk(b"".join(map(_describe, _listed(client, words[2:]))))
+            return encode_bulk(b"".join(map(_describe_in_list, _listed(client, words[2:]))))
         case b"SETNAME":
             client.set_name(b"NAME", words[2])
         case b"SETINFO":
@@ -157,7 +157,12 @@ def _describe(client: ProxyClient) -> bytes:
         "lib-name": library.decode(),
         "lib-ver": version.decode(),
     }
-    return " ".join(f"{field}={value}" for field, value in fields.items()).encode() + b"\n"
+    return " ".join(f"{field}={value}" for field, value in fields.items()).encode()
+
+
+def _describe_in_list(client: ProxyClient) -> bytes:
+    decisions = client.library_name.encode(), client.timeout_us // 1000
+    return _describe(client) + b" proxy-library=%b proxy-timeout-ms=%d\n" % decisions
 
 
 # ---------------------------------------------------------------------- pinned clients

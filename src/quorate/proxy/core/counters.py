@@ -1,6 +1,12 @@
 """The totals that the proxy's `/metrics` reports."""
 
+from typing import Final
+
 from quorate.node.calls.replies import READ_OVERLOADED, WRITE_OVERLOADED
+
+REASONS: Final = ("outage", "overload", "refused", "size", "memory", "pipeline", "resend", "late")
+"""Why the proxy rejects a command; `docs/reference/proxy.md` explains each."""
+_SHOWN_BYTES: Final = 200
 
 
 class ProxyCounters:
@@ -9,7 +15,8 @@ class ProxyCounters:
         self.errors = dict.fromkeys(("UNKNOWN", "NOTEXECUTED", "UNAVAILABLE", "WRONGPASS"), 0)
         self.closed = dict.fromkeys(("connections", "memory", "login", "node"), 0)
         self.abandoned_writes = 0
-        self.overload_rejections = 0
+        self.rejections = dict.fromkeys(REASONS, 0)
+        self.last_rejection = ""
         self.recovered_takes = 0
         self.unrecovered_takes = 0
         self.unjournaled_takes = 0
@@ -17,11 +24,20 @@ class ProxyCounters:
     def count_commands(self, count: int) -> None:
         self.commands += count
 
-    def count_error(self, reply: bytes, times: int = 1) -> None:
+    def count_error(self, reply: bytes, reason: str, times: int = 1) -> None:
+        if not times:
+            return
         if (code := reply[1:].partition(b" ")[0].decode()) in self.errors:
             self.errors[code] += times
-        if reply in {WRITE_OVERLOADED, READ_OVERLOADED}:
-            self.overload_rejections += times
+        is_overload = reply in {WRITE_OVERLOADED, READ_OVERLOADED}
+        self.rejections["overload" if is_overload else reason] += times
+        self.last_rejection = reply[1:_SHOWN_BYTES].decode(errors="replace").strip()
+
+    def count_if_too_large(self, replies: list[bytes]) -> None:
+        """Counts the errors of a node's or the proxy's limits on sizes."""
+        for reply in replies:
+            if reply.startswith(b"-") and b" exceeds maximum " in reply[:_SHOWN_BYTES]:
+                self.count_error(reply, "size")
 
     def count_takes(
         self, *, recovered: int = 0, unrecovered: int = 0, unjournaled: int = 0

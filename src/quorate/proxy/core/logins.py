@@ -41,7 +41,7 @@ def _log_in(client: ProxyClient, words: Words, protocol: int, then: Words | None
     except RefusedError as error:
         if error.code == "WRONGPASS":
             attempts.failed.add(address, guess, client.now())
-            shared.counters.count_error(encode_error(error.code, error.text))
+            shared.counters.count_error(encode_error(error.code, error.text), "refused")
             shared.host.warn(f"the login of the client {address} has failed")
         raise
     finally:

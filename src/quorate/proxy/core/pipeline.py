@@ -59,17 +59,19 @@ class Rejection(NamedTuple):
 
     for_write: bytes
     for_read: bytes
+    reason: str
+    """One of `counters.REASONS`."""
 
 
-def _exceeding(option: str) -> Rejection:
+def _exceeding(option: str, reason: str) -> Rejection:
     text = f"the pipeline has exceeded the proxy's {option}"
-    return Rejection(encode_error("NOTEXECUTED", text), encode_error("UNAVAILABLE", text))
+    return Rejection(encode_error("NOTEXECUTED", text), encode_error("UNAVAILABLE", text), reason)
 
 
-OUTAGE: Final = Rejection(NOT_EXECUTED, READ_UNAVAILABLE)
-RESENT: Final = Rejection(UNKNOWN, READ_UNAVAILABLE)
-OUT_OF_TIME: Final = _exceeding("--timeout")
-OUT_OF_MEMORY: Final = _exceeding("--max-buffer-bytes")
+OUTAGE: Final = Rejection(NOT_EXECUTED, READ_UNAVAILABLE, "outage")
+RESENT: Final = Rejection(UNKNOWN, READ_UNAVAILABLE, "resend")
+OUT_OF_TIME: Final = _exceeding("--timeout", "pipeline")
+OUT_OF_MEMORY: Final = _exceeding("--max-buffer-bytes", "memory")
 
 
 class Pipeline:

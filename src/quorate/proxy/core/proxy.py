@@ -1,6 +1,7 @@
 """The top level of the proxy core: accepting clients, readiness checks, metrics and shutdown."""
 
 import random
+from collections import Counter
 from collections.abc import Callable
 
 from quorate.client.core.engine.interface import DriverCall
@@ -15,6 +16,7 @@ from quorate.proxy.core.journal import JournalDirectory
 from quorate.proxy.core.links import ProxyHost, describe_refusal
 from quorate.proxy.core.output import ClientSocket
 from quorate.proxy.core.settings import ProxySettings
+from quorate.proxy.core.watch import ProxyWatch, oldest_wait_us
 from quorate.wire.resp_reply import encode_error
 
 READINESS_TIMEOUT_US = 3_000_000
@@ -39,6 +41,7 @@ class RedisProxy:
     ) -> None:
         self._clients = ProxyClients(host, route, rng, settings, execute_next, journals)
         self._links = self._clients.links
+        self.watch = ProxyWatch(self._clients)
         self._last_id = 0
         self._unknown_before_giving_up: int | None = None
 
@@ -129,10 +132,17 @@ class RedisProxy:
 
     def describe_metrics(self) -> str:
         clients, everyone = self._clients, self._clients.by_id.values()
-        counters = clients.counters
+        counters, outages = clients.counters, self._links.route.cluster.outages
         clients.buffers.count()
         rows: list[tuple[str, str, Samples]] = [
             ("clients", "Open client connections.", len(everyone)),
+            (
+                "library_clients library timeout_seconds",
+                "Clients by their library, and how long their commands may wait; 0 for ever.",
+                dict(
+                    Counter((each.library_name, f"{each.timeout_us / 1e6:g}") for each in everyone)
+                ),
+            ),
             (
                 "blocked_clients",
                 "Clients waiting in a blocking command.",
@@ -150,7 +160,23 @@ class RedisProxy:
             (
                 "overload_rejections_total",
                 "Commands rejected because the cluster is overloaded.",
-                counters.overload_rejections,
+                counters.rejections["overload"],
+            ),
+            (
+                "rejections_total reason",
+                "Commands that got an error for a reason other than their meaning.",
+                _by_label(counters.rejections),
+            ),
+            ("outages_total", "Times that no node has answered.", outages.count),
+            (
+                "outage_seconds",
+                "How long commands have waited or failed in the present outage; 0 outside one.",
+                outages.lasted_us / 1e6,
+            ),
+            (
+                "oldest_wait_seconds",
+                "How long the oldest command has waited, apart from blocking commands.",
+                oldest_wait_us(clients) / 1e6,
             ),
             (
                 "closed_clients_total reason",
@@ -165,7 +191,7 @@ class RedisProxy:
             (
                 "lost_elements_total",
                 "Pops whose elements reached no client and could not be put back.",
-                self._links.route.cluster.outages.lost_elements,
+                outages.lost_elements,
             ),
             (
                 "recovered_takes_total",

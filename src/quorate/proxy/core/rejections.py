@@ -23,13 +23,13 @@ from quorate.proxy.core.discarding import DiscardedCommands
 from quorate.proxy.core.execution import DisconnectError, Exchange, Pause
 from quorate.proxy.core.jobs.rules import OutagePolicy
 from quorate.proxy.core.links import describe_refusal
-from quorate.proxy.core.pipeline import OUT_OF_MEMORY, Rejection
+from quorate.proxy.core.pipeline import OUT_OF_MEMORY, OUTAGE, Rejection
 from quorate.wire.resp_reply import encode_error
 
 MAX_DISCARDING_US = 10_000_000
 """After this long, discarding ends without a pause, which a multiplexing client never makes."""
 _CHECK_US = 10_000
-_OVERLOAD: Final = Rejection(WRITE_OVERLOADED, READ_OVERLOADED)
+_OVERLOAD: Final = Rejection(WRITE_OVERLOADED, READ_OVERLOADED, "overload")
 _FOR_READ: Final = {
     UNKNOWN: READ_UNAVAILABLE,
     NOT_EXECUTED: READ_UNAVAILABLE,
@@ -47,7 +47,7 @@ _WRITE: Final = Handling.WRITE
 def fail_command(client: ProxyClient, failure: Exception, *, is_write: bool) -> bytes:
     """Returns the reply for one command whose request has failed."""
     reply = _error_for(client, failure, is_write=is_write)
-    client.shared.counters.count_error(reply)
+    client.shared.counters.count_error(reply, _reason_for(client, failure))
     return reply
 
 
@@ -59,8 +59,14 @@ def fail_run(
     for_read = _FOR_READ.get(error, error)
     replies = [error if handling_of(each) is _WRITE else for_read for each in commands]
     for reply in replies:
-        client.shared.counters.count_error(reply)
+        client.shared.counters.count_error(reply, _reason_for(client, failure))
     return replies
+
+
+def _reason_for(client: ProxyClient, failure: Exception) -> str:
+    if isinstance(failure, NoRouteError) and failure.refusal is not None:
+        return "refused"
+    return (client.pipeline.rejection or OUTAGE).reason
 
 
 def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool) -> bytes:
@@ -103,7 +109,8 @@ def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool) -> by
 
 def reject_waiting(client: ProxyClient, rejection: Rejection) -> list[bytes]:
     """Fails the next data commands. This must be fast, because a million may be waiting."""
-    source, counters, (for_write, for_read) = client.input, client.shared.counters, rejection
+    source, counters = client.input, client.shared.counters
+    for_write, for_read, reason = rejection
     replies: list[bytes] = []
     while source.waiting and (handling := handling_of(source.first)) is not _ALONE:
         name = source.take()[0]
@@ -111,8 +118,8 @@ def reject_waiting(client: ProxyClient, rejection: Rejection) -> list[bytes]:
         replies.append(for_write if is_write else for_read)
         if client.context.is_muted:
             break
-    counters.count_error(for_write, writes := replies.count(for_write))
-    counters.count_error(for_read, len(replies) - writes)
+    counters.count_error(for_write, reason, writes := replies.count(for_write))
+    counters.count_error(for_read, reason, len(replies) - writes)
     return replies
 
 
@@ -132,7 +139,7 @@ def reject_discarded(client: ProxyClient, discarded: DiscardedCommands) -> Excha
         return []
     count = min(most, discarded.unanswered if has_ended else discarded.unanswered - 1)
     discarded.note_replies(count)
-    client.shared.counters.count_error(error, count)
+    client.shared.counters.count_error(error, OUT_OF_MEMORY.reason, count)
     if client.context.is_muted or not discarded.unanswered:
         client.input.stop_discarding()
         if client.context.is_muted or not discarded.settle(client.transaction):

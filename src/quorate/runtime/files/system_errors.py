@@ -5,6 +5,7 @@ Every command imports this module, so it must not import anything slow.
 
 import errno
 import os
+import re
 from pathlib import Path
 
 _UNSUPPORTED = (
@@ -59,7 +60,7 @@ def explained(error: OSError) -> str:
 
 
 def directory_name_problem(name: str) -> str:
-    """Says what is wrong with a name that is empty, has quotes around it, or an unexpanded `~`.
+    """Says what is wrong with a name that is empty, is in quotes, or has an unexpanded `~` or `$`.
 
     An empty name comes from an unset variable. The others would create a new directory below the
     working directory, and in a container the data would be lost with the container. Returns an
@@ -72,4 +73,6 @@ def directory_name_problem(name: str) -> str:
         problem = f"the directory name {name!r} has quotes or spaces around it: remove them"
     elif name.startswith("~"):
         problem = f"the ~ in the directory name {name!r} was not expanded: write the full path"
+    elif variable := re.search(r"(?:^|/)(\$\{?\w+\}?)", name):
+        problem = f"{variable[1]} in {name!r} was not expanded: write the full path"
     return "" if problem and Path(name).exists() else problem

@@ -4,6 +4,7 @@ import atexit
 import contextlib
 import os
 import random
+import re
 import socket
 import struct
 import time
@@ -20,6 +21,7 @@ _CHOICE = range(15_000, 32_000)
 _POLL_S = 0.05
 _MAX_RESERVED = 64
 _LISTEN_STATE = "0A"  # in /proc/net/tcp
+_SERVER_COMMAND = re.compile(rb"quorate[^\0]*\0(serve|proxy)(\0|$)")
 _reserved: deque[socket.socket] = deque()
 
 
@@ -53,22 +55,44 @@ def is_listening(pid: int, port: int) -> bool:
 
     Only Linux exposes this, and only to the process's owner and to root.
     """
-    listeners = {f"socket:[{inode}]" for _, _, inode in _listeners(port)}
     with contextlib.suppress(OSError):
-        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
-            with contextlib.suppress(FileNotFoundError):  # closed meanwhile
-                if str(descriptor.readlink()) in listeners:
-                    return True
+        return _has_socket(Path(f"/proc/{pid}"), {inode for _, _, inode in _listeners(port)})
     return False
 
 
-def is_held_by_other_user(host: str, port: int) -> bool:
-    """Whether another user's process listens on a TCP port of an IP address; False if unknown."""
+def is_held_by_stranger(host: str, port: int) -> bool:
+    """Whether anything but this user's node or proxy listens at an address; False if unknown."""
     wanted = ip_address(host)
     return any(
-        user != os.geteuid() and (held == wanted or held.is_unspecified or wanted.is_unspecified)
-        for held, user, _ in _listeners(port)
+        user != os.geteuid() or not any(_may_hold(each, inode) for each in _own_servers())
+        for held, user, inode in _listeners(port)
+        if held == wanted or held.is_unspecified or wanted.is_unspecified
     )
+
+
+def _own_servers() -> Iterator[Path]:
+    """Yields this process, and each one that runs `quorate serve` or `quorate proxy`."""
+    yield Path("/proc/self")
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if _SERVER_COMMAND.search((process / "cmdline").read_bytes()):
+                yield process
+
+
+def _may_hold(process: Path, inode: str) -> bool:
+    try:
+        return _has_socket(process, {inode})
+    except OSError as error:  # systemd's sandbox hides a service's files even from its own user
+        return isinstance(error, PermissionError)
+
+
+def _has_socket(process: Path, inodes: set[str]) -> bool:
+    links = {f"socket:[{inode}]" for inode in inodes}
+    for descriptor in (process / "fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):  # closed meanwhile
+            if str(descriptor.readlink()) in links:
+                return True
+    return False
 
 
 def _listeners(port: int) -> Iterator[tuple[IPv4Address | IPv6Address, int, str]]:

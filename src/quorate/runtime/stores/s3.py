@@ -14,6 +14,7 @@ import contextlib
 import hashlib
 import logging
 import os
+import secrets
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
@@ -41,13 +42,15 @@ from quorate.runtime.stores.s3_errors import (
 from quorate.storage.disk import Readable
 
 PART_BYTES = 8 * 1024 * 1024
-"""The part size of multipart uploads, sent one part at a time. It grows for objects over 78 GiB."""
+"""The part size of multipart uploads, sent one part at a time. It grows for objects over 8 GB."""
 UPLOAD_TIMEOUT_S = 60.0
 """Even a node retries a part for this long, because giving up discards all earlier parts."""
 
 _RANGE_BYTES = 8 * 1024 * 1024
 """How much of an object is fetched and buffered at a time."""
-_MAX_PARTS = 10_000  # a limit of S3
+_MAX_PARTS = 1000  # a limit of Scaleway; AWS allows 10,000
+_UPLOAD_MARK = "quorate-upload"
+"""The metadata that tells an upload from an older object of the same name and size."""
 _MAX_REMOVED_AT_ONCE = 1000  # a limit of S3
 _FIRST_RANGE_BYTES = 256 * 1024
 """How much `open` fetches along with the size. It is small, as many callers need only a header."""
@@ -182,11 +185,12 @@ class S3Store:
             request["ContinuationToken"] = page["NextContinuationToken"]
 
     def _put_in_parts(self, name: str, parts: Iterator[bytes]) -> None:
-        key = self._key(name)
+        key, mark = self._key(name), secrets.token_hex(16)
+        request = {**key, "Metadata": {_UPLOAD_MARK: mark}}
         upload_id = self._request(
             "write",
             name,
-            lambda client: _required(client.create_multipart_upload(**key), "UploadId"),
+            lambda client: _required(client.create_multipart_upload(**request), "UploadId"),
         )
         upload = {**key, "UploadId": upload_id}
         send = partial(self._request, "write", name, least_timeout_s=UPLOAD_TIMEOUT_S)
@@ -195,7 +199,7 @@ class S3Store:
                 send(partial(_upload_part, upload, number, part))
                 for number, part in enumerate(parts, 1)
             ]
-            send(partial(_complete_upload, upload, sent))
+            send(partial(_complete_upload, upload, sent, mark))
         except BaseException:
             with contextlib.suppress(*FAILURES):  # then the bucket's lifecycle rule removes them
                 self._client.get().abort_multipart_upload(**upload)
@@ -280,8 +284,27 @@ def _upload_part(
     return {"PartNumber": number, "ETag": _required(answer, "ETag")}
 
 
-def _complete_upload(upload: dict[str, str], parts: Sequence[object], client: Client) -> None:
-    _required(client.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts}), "ETag")
+def _complete_upload(
+    upload: dict[str, str], parts: Sequence[object], mark: str, client: Client
+) -> None:
+    """Also succeeds if an earlier attempt has, after which MinIO no longer knows the upload."""
+    try:
+        answer = client.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+    except ClientError as error:
+        if code_of(error) != "NoSuchUpload" or _mark_of(upload, client) != mark:
+            raise
+    else:
+        _required(answer, "ETag")
+
+
+def _mark_of(upload: dict[str, str], client: Client) -> str | None:
+    try:
+        answer = client.head_object(Bucket=upload["Bucket"], Key=upload["Key"])
+    except ClientError as error:
+        if is_temporary(error):
+            raise
+        return None
+    return {name.lower(): text for name, text in answer["Metadata"].items()}.get(_UPLOAD_MARK)
 
 
 def _read_whole(key: dict[str, str], client: Client) -> bytes | None:

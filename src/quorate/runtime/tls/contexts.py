@@ -44,6 +44,8 @@ class TlsContexts(NamedTuple):
     """Connects to the client ports of other nodes."""
     own: Certificate
     """The certificate of this node."""
+    public: Certificate
+    """The certificate that clients see."""
     revoked: frozenset[Serial]
     statuses: tuple[CertificateStatus, ...]
     """The expiry of each certificate, starting with this node's."""
@@ -97,11 +99,11 @@ def load_contexts(files: TlsFiles, *, authenticates_clients: bool) -> TlsContext
 
     of_clients = ssl.CERT_REQUIRED if authenticates_clients else ssl.CERT_NONE
     of_browsers = ssl.CERT_OPTIONAL if authenticates_clients else ssl.CERT_NONE
-    public = node
+    public, seen = node, own
     from_clients = from_nodes = _accepting(trust, node, of_clients)
     if files.public_cert is not None:
         public = _Presented.read(files.public_cert, files.public_key or files.public_cert)
-        _check_public(trust, public)
+        seen = _check_public(trust, public)
         statuses += public_statuses(files.public_cert, public.certificates)
         from_clients = _accepting(trust, public, of_clients)
     as_client = _connecting(trust, node)
@@ -114,6 +116,7 @@ def load_contexts(files: TlsFiles, *, authenticates_clients: bool) -> TlsContext
         to_peers,
         as_client,
         own,
+        seen,
         _revoked(revocations),
         tuple(statuses),
     )
@@ -140,7 +143,7 @@ def _context(context: ssl.SSLContext, trust: Trust, own: _Presented) -> ssl.SSLC
     return context
 
 
-def _check_public(trust: Trust, public: _Presented) -> None:
+def _check_public(trust: Trust, public: _Presented) -> Certificate:
     """Connects as a client that trusts the certificate's signer, or else the certificate itself.
 
     The authorities that the real clients trust are not known here.
@@ -158,6 +161,7 @@ def _check_public(trust: Trust, public: _Presented) -> None:
             f"{path} is for no host: issue it with a subjectAltName, since browsers and most "
             "clients ignore the common name"
         )
+    return seen
 
 
 def _shake_hands(

@@ -183,6 +183,7 @@ class RunningNode:
             started_ms=wall_clock_ms(),
             memory_bytes=config.memory.size,
             has_listen_options=bool(config.listen_client or config.listen_peer),
+            http_address=config.http_address,
             peer_sockets=self._peers.addresses,
             tls_mode="off" if self.tls is None else self.tls.settings.mode,
             list_certificates=tuple if self.tls is None else self.tls.statuses,

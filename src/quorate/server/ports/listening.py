@@ -23,7 +23,7 @@ import msgspec
 
 from quorate.protocol.addresses import Address, parse_address, unmapped
 from quorate.runtime.background import report_failure
-from quorate.runtime.net.local_ports import is_held_by_other_user
+from quorate.runtime.net.local_ports import is_held_by_stranger
 from quorate.runtime.net.resolver import HostAddress, HostNotFoundError, find, is_literal
 from quorate.runtime.net.tcp import keep_alive
 from quorate.server.ports.accepting import Acceptor
@@ -101,7 +101,7 @@ class Listeners:
         while True:
             await asyncio.sleep(FOLLOW_NAMES_S)
             for name in self.names:
-                for host_address in await _addresses_of(name.host):
+                for host_address in await addresses_of(name.host):
                     if self.accepts(host_address, name.port):
                         continue
                     # The address may not be local yet, or too many files are open. Retry later.
@@ -140,8 +140,8 @@ async def listen(
         has_option: whether errors may suggest the option `--listen-KIND`.
         given_by: the option that sets these addresses, if nothing else can. Errors then advise
             changing that option.
-        is_trial: only binds the sockets, which does not keep a server from listening. A port that
-            only this user's processes listen on counts as free, because a restart releases it.
+        is_trial: only binds the sockets, which does not keep a server from listening. A port of
+            this user's node or proxy counts as free, because a restart releases it.
 
     Raises:
         CannotListenError: one of them cannot be used.
@@ -204,7 +204,7 @@ async def _add(address: str, listeners: Listeners, kind: str, option: str, given
         ) from failure
 
 
-async def _addresses_of(host: str) -> tuple[HostAddress, ...]:
+async def addresses_of(host: str) -> tuple[HostAddress, ...]:
     """Returns the addresses of a name; none if the look-up fails."""
     with contextlib.suppress(HostNotFoundError):
         return (await find(host, timeout_s=OWN_NAME_TIMEOUT_S)).addresses
@@ -235,7 +235,7 @@ def _try_binding(trial: socket.socket, host: HostAddress, port: int) -> None:
     try:
         trial.bind(host.with_port(port))
     except OSError as error:
-        if error.errno != errno.EADDRINUSE or is_held_by_other_user(host.text, port):
+        if error.errno != errno.EADDRINUSE or is_held_by_stranger(host.text, port):
             raise
 
 

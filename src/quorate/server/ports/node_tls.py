@@ -86,6 +86,25 @@ class NodeTls:
         """Returns when the certificates in use expire."""
         return self.contexts.statuses
 
+    def expiry_warnings(self) -> list[str]:
+        now_ms = wall_clock_ms()
+        return [
+            f"{each.file} ({each.subject}) {'expires' if each.expires_ms > now_ms else 'expired'} "
+            f"{format_end(each)}: renew it. New connections fail from then on"
+            for each in self.contexts.statuses
+            if each.is_due(now_ms)
+        ]
+
+    def why_not_valid_for(self, client_address: str) -> str:
+        """Returns why clients would reject the certificate at this address; empty if none would."""
+        host, files = parse_address(client_address).host, self.settings.find_files(self._node)
+        if self.contexts.public.holds_host(host):
+            return ""
+        return (
+            f"{files.public_cert or files.cert} is not valid for {host}, to which the node sends "
+            "its clients: issue it for that host too"
+        )
+
     def set_cluster(self, cluster_id: str) -> None:
         """Requires the current certificate and later ones to identify the node in this cluster.
 
@@ -175,13 +194,6 @@ class NodeTls:
         now_ms = wall_clock_ms()
         if now_ms < self._next_warning_ms:
             return
-        for status in self.contexts.statuses:
-            if status.is_due(now_ms):
-                self._next_warning_ms = now_ms + _DAY_MS
-                log.warning(
-                    "%s (%s) %s %s: renew it. New connections fail from then on",
-                    status.file,
-                    status.subject,
-                    "expires" if status.expires_ms > now_ms else "expired",
-                    format_end(status),
-                )
+        for warning in self.expiry_warnings():
+            self._next_warning_ms = now_ms + _DAY_MS
+            log.warning(warning)

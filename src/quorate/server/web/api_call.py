@@ -6,6 +6,7 @@ logging therefore work the same on the HTTP port as on the client port.
 
 import asyncio
 from dataclasses import dataclass
+from functools import partial
 from http import HTTPStatus
 from typing import Any
 
@@ -22,6 +23,8 @@ from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_command
 
 MAX_REPLY_BYTES = 8 * 1024 * 1024
 """The maximum total size of one pipeline's replies. More would take too long to copy."""
+
+TOO_LARGE = "that is too large for the page: use `quorate shell`"
 
 Arguments = tuple[bytes | str | int, ...]
 
@@ -56,6 +59,14 @@ class ApiCall:
     async def check_admitted(self) -> None:
         """Raises `HttpError` unless the node accepts the client as one of its users."""
         await self.client.call("QUORATE.SERVERS")  # needs no permission
+
+    def may(self, *calls: str, key: bytes = b"") -> bool:
+        """Whether the user may make all of these calls, in which `KEY` stands for the key."""
+        permits = partial(self.node.gateway.clients.permits, self.client.id)
+        return all(
+            permits([key if word == "KEY" else word.encode() for word in call.split()])
+            for call in calls
+        )
 
     def arguments[ArgumentsT: msgspec.Struct](self, shape: type[ArgumentsT]) -> ArgumentsT:
         """Decodes the request's body, or raises `HttpError`."""
@@ -144,7 +155,7 @@ class NodeClient:
     def send(self, data: bytes) -> None:
         self._reply_bytes += len(data)
         if self._reply_bytes > MAX_REPLY_BYTES:
-            self._fail(HTTPStatus.CONFLICT, "that is too large for the page: use `quorate shell`")
+            self._fail(HTTPStatus.CONFLICT, TOO_LARGE)
         elif self._end is None:
             self._replies += self._parser.receive(data)
             self._has_changed.set()

@@ -6,13 +6,15 @@ includes the value that the user saw, and does nothing if the value has changed 
 
 import re
 from collections import Counter
+from functools import partial
 from heapq import nlargest
 from http import HTTPStatus
 from typing import Annotated, Any
 
 import msgspec
 
-from quorate.server.web.api_call import ApiCall, NodeClient, checked
+from quorate.kv.machine import KeyValueMachine
+from quorate.server.web.api_call import TOO_LARGE, ApiCall, NodeClient, checked
 from quorate.server.web.http_connection import HttpError, HttpResponse, json_response, text_response
 
 SCAN_COUNT = 250
@@ -22,6 +24,8 @@ ENOUGH_NAMES = 100
 """A call scans no further when it has found this many keys and prefixes."""
 SHOWN_STRING_BYTES = 16 * 1024
 SHOWN_ELEMENT_BYTES = 1024
+SHOWN_LONG_BYTES = 1024 * 1024
+"""Replaces both limits if the user asks for long values."""
 ELEMENTS_PER_CALL = 100
 ELEMENT_BYTES_PER_CALL = 1024 * 1024
 """Fewer elements are read if their mean size says that they would exceed this."""
@@ -32,6 +36,7 @@ SHOWN_CONSUMERS = 50
 """The maximum number of consumers shown per group."""
 _NO_SUCH_KEY = "there is no such key: it may have expired"
 _SEPARATOR = b":"
+_DELETE_IF_EQUAL = ("WATCH KEY", "MULTI", "EXEC")
 _LENGTH_COMMANDS = {
     b"string": "STRLEN",
     b"list": "LLEN",
@@ -47,7 +52,7 @@ _ValueCursor = Annotated[str, msgspec.Meta(pattern=r"\A[0-9]{1,20}(-[0-9]{1,20})
 _DatabaseNumber = Annotated[int, msgspec.Meta(ge=0, le=15)]
 
 _Seconds = Annotated[int, msgspec.Meta(ge=1)]  # `EXPIRE` deletes the key at 0
-_HAS_CHANGED = "the key has changed since the page showed it, so nothing was done: look at it again"
+_HAS_CHANGED = "the key has changed since the page showed it, so nothing was done"
 
 
 # --------------------------------------------------------------------- showing
@@ -64,6 +69,7 @@ class _Lookup(msgspec.Struct, forbid_unknown_fields=True):
     key: bytes
     database: _DatabaseNumber = 0
     cursor: _ValueCursor = "0"
+    shows_long: bool = False
 
 
 class Excerpt(msgspec.Struct):
@@ -83,6 +89,9 @@ async def list_keys(call: ApiCall) -> HttpResponse:
     keys: list[bytes] = []
     groups: Counter[bytes] = Counter()
     cursor = search.cursor.encode()
+    exact = search.prefix + search.contains  # a scan may come to it last
+    if cursor == b"0" and call.may("TYPE KEY", key=exact):
+        keys += [exact] * (await client.call("TYPE", exact) != b"none")
     for _ in range(MAX_SCANS):
         cursor, found = await client.call("SCAN", cursor, "MATCH", pattern, "COUNT", SCAN_COUNT)
         for key in found:
@@ -93,7 +102,15 @@ async def list_keys(call: ApiCall) -> HttpResponse:
                 groups[key[: end + 1]] += 1
         if cursor == b"0" or len(keys) + len(groups) >= ENOUGH_NAMES:
             break
-    return json_response({"keys": keys, "groups": list(groups.items()), "cursor": cursor.decode()})
+    examples = [search.prefix, *call.node.gateway.clients.key_patterns(client.id)]
+    return json_response(
+        {
+            "keys": [*dict.fromkeys(keys)],
+            "groups": list(groups.items()),
+            "cursor": cursor.decode(),
+            "may_create": any(call.may("SET KEY - NX", key=each) for each in examples),
+        }
+    )
 
 
 async def show_key(call: ApiCall) -> HttpResponse:
@@ -110,57 +127,72 @@ async def show_key(call: ApiCall) -> HttpResponse:
     length = await client.call(_LENGTH_COMMANDS[kind], key)
     memory = memory if isinstance(memory, int) else None  # the user may lack the permission
     count = max(1, min(ELEMENTS_PER_CALL, ELEMENT_BYTES_PER_CALL * length // (memory or 1)))
-    if kind == b"stream":
-        content = await _read_stream(client, key, lookup.cursor, count)
-    else:
-        # The cursor may date from when the key was a stream.
-        start = int(lookup.cursor) if lookup.cursor.isdigit() else 0
-        cursor, rows = await _read(client, kind, key, start, count=count, length=length)
-        content = {"rows": rows, "cursor": str(cursor)}
+    may = _possible_changes(call, key, is_string=kind == b"string")
+    try:
+        if kind == b"stream":
+            content = await _read_stream(client, lookup, count)
+        else:
+            cursor, rows = await _read(client, kind, lookup, count=count, length=length)
+            content = {"rows": rows, "cursor": str(cursor)}
+    except HttpError as error:
+        if str(error) != TOO_LARGE:
+            raise
+        content = {"rows": [], "cursor": "0", "problem": TOO_LARGE}
     return json_response(
         {
             "type": kind.decode(),
             "ttl_ms": ttl_ms if isinstance(ttl_ms, int) else None,
             "memory": memory,
             "length": length,
+            "may": may,
             **content,
         }
     )
 
 
+def _possible_changes(call: ApiCall, key: bytes, *, is_string: bool) -> dict[str, bool]:
+    calls = {
+        "edit": ["SET KEY - IFEQ - KEEPTTL"],
+        "expire": ["EXPIRE KEY 1", "PERSIST KEY"],
+        "delete": ["DEL KEY", *_DELETE_IF_EQUAL * is_string],
+    }
+    machine = call.node.replica.state.machine
+    is_feed = isinstance(machine, KeyValueMachine) and key in machine.feeds.by_stream
+    return {name: not is_feed and call.may(*each, key=key) for name, each in calls.items()}
+
+
 async def _read(
-    client: NodeClient, kind: bytes, key: bytes, start: int, *, count: int, length: int
+    client: NodeClient, kind: bytes, lookup: _Lookup, *, count: int, length: int
 ) -> tuple[int, list[list[Excerpt]]]:
     """Returns the next cursor, which is 0 at the end, and the rows."""
+    key, rows = lookup.key, partial(_rows, lookup)
+    start = int(lookup.cursor) if lookup.cursor.isdigit() else 0  # the key may have been a stream
     last = start + count - 1
     following = last + 1 if last + 1 < length else 0
     match kind:
         case b"string":
-            return 0, [
-                [Excerpt(await client.call("GETRANGE", key, 0, SHOWN_STRING_BYTES - 1), length)]
-            ]
+            shown = SHOWN_LONG_BYTES if lookup.shows_long else SHOWN_STRING_BYTES
+            return 0, [[Excerpt(await client.call("GETRANGE", key, 0, shown - 1), length)]]
         case b"list":
-            return following, _rows(await client.call("LRANGE", key, start, last), 1)
+            return following, rows(await client.call("LRANGE", key, start, last), 1)
         case b"zset":
-            return following, _rows(await client.call("ZRANGE", key, start, last, "WITHSCORES"), 2)
+            return following, rows(await client.call("ZRANGE", key, start, last, "WITHSCORES"), 2)
         case b"hash":
             cursor, found = await client.call("HSCAN", key, start, "COUNT", count)
-            return int(cursor), _rows(found, 2)
+            return int(cursor), rows(found, 2)
         case _:
             cursor, found = await client.call("SSCAN", key, start, "COUNT", count)
-            return int(cursor), _rows(found, 1)
+            return int(cursor), rows(found, 1)
 
 
-async def _read_stream(
-    client: NodeClient, key: bytes, cursor: str, count: int
-) -> dict[str, object]:
+async def _read_stream(client: NodeClient, lookup: _Lookup, count: int) -> dict[str, object]:
     """Returns the entries before a cursor, the newest first, and the first groups."""
-    end = "+" if cursor == "0" else f"({cursor}"
+    key, end = lookup.key, "+" if lookup.cursor == "0" else f"({lookup.cursor}"
     entries = await client.call("XREVRANGE", key, end, "-", "COUNT", count + 1)
     rows = [
         {
             "id": entry_id.decode(),
-            "fields": _rows(fields[: 2 * SHOWN_FIELDS], 2),
+            "fields": _rows(lookup, fields[: 2 * SHOWN_FIELDS], 2),
             "field_count": len(fields) // 2,
         }
         for entry_id, fields in entries[:count]
@@ -194,12 +226,13 @@ def _as_dict(flat: list[Any]) -> dict[bytes, Any]:
     return dict(zip(flat[::2], flat[1::2], strict=True))
 
 
-def _excerpt(element: bytes) -> Excerpt:
-    return Excerpt(element[:SHOWN_ELEMENT_BYTES], len(element))
+def _excerpt(element: bytes, shown: int = SHOWN_ELEMENT_BYTES) -> Excerpt:
+    return Excerpt(element[:shown], len(element))
 
 
-def _rows(elements: list[bytes], width: int) -> list[list[Excerpt]]:
-    cells = [*map(_excerpt, elements)]
+def _rows(lookup: _Lookup, elements: list[bytes], width: int) -> list[list[Excerpt]]:
+    shown = SHOWN_LONG_BYTES if lookup.shows_long else SHOWN_ELEMENT_BYTES
+    cells = [_excerpt(each, shown) for each in elements]
     return [cells[start : start + width] for start in range(0, len(cells), width)]
 
 

@@ -96,6 +96,10 @@ async def add(call: ApiCall) -> HttpResponse:
     wanted = call.arguments(_New)
     await _check_may_request(call, "ADD")
     new = await _new_node(call, wanted.address)
+    known = member_of(call.node.status(), new.id)
+    if known is not None and known.data_id == new.data_id and (known.votes or wanted.learner):
+        role = "voter" if known.votes else "learner"
+        raise HttpError(HTTPStatus.CONFLICT, f"that is node {new.id}, which is a {role} already")
     await _carry_out(call, addition(new, learner=wanted.learner, waits_for_vote=False))
     vote = "" if wanted.learner else ", and votes as soon as it has caught up"
     return text_response(f"node {new.id} is a member{vote}")

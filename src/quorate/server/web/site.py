@@ -10,6 +10,7 @@ import contextlib
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from http import HTTPStatus
 from importlib.resources import files
+from urllib.parse import unquote_to_bytes
 
 from quorate.client.connection.access import Access
 from quorate.node.findings.catalogue import FINDINGS, findings_of
@@ -38,6 +39,8 @@ _CONTENT_TYPES = {
     "svg": "image/svg+xml",
 }
 _CHALLENGE = (("WWW-Authenticate", 'Basic realm="Quorate", charset="UTF-8"'),)
+
+_NO_LEADER = "the cluster is down, or this node is cut off from it: the node knows no leader"
 
 _Handler = Callable[[ApiCall], Awaitable[HttpResponse]]
 _CALLS: dict[str, _Handler] = {
@@ -153,7 +156,14 @@ class Site:
             # Not pipelined: after a failed login, the next commands would run as `default`.
             if access.login:
                 await client.call(*access.login)
-            response = await handler(ApiCall(request, client, access, running.node, running.store))
+            call = ApiCall(request, client, access, running.node, running.store)
+            try:
+                response = await handler(call)
+            except HttpError as error:
+                is_down = running.node.replica.raft.leader is None
+                if is_down and error.status == HTTPStatus.SERVICE_UNAVAILABLE:
+                    raise HttpError(error.status, f"{_NO_LEADER} ({error})") from error
+                raise
             if isinstance(response.body, Download):  # the download needs `client` to stay open
                 resources.push(stack.pop_all())
             return response
@@ -222,7 +232,10 @@ def _check_same_origin(request: HttpRequest) -> None:
 
 
 def _credentials_in(request: HttpRequest) -> tuple[bytes, bytes] | None:
-    """Returns name and password of the request's login (RFC 7617); None if it has none."""
+    """Returns name and password of the request's login (RFC 7617); None if it has none.
+
+    That format cannot hold a name with a colon, so the console sends names in a header of its own.
+    """
     header = request.headers.get("authorization")
     if header is None:
         return None
@@ -233,7 +246,7 @@ def _credentials_in(request: HttpRequest) -> tuple[bytes, bytes] | None:
         name = colon = password = b""
     if scheme.lower() != "basic" or not colon:
         raise HttpError(HTTPStatus.UNAUTHORIZED, "log in with HTTP Basic: a name and a password")
-    return name or b"default", password
+    return name or unquote_to_bytes(request.headers.get("quorate-user", "")) or b"default", password
 
 
 # --------------------------------------------------------------------- readiness

@@ -9,6 +9,8 @@ import msgspec
 from quorate.admin.explanation import explanation
 from quorate.admin.survey import NoStatus
 from quorate.client.connection.ask import cluster_of, leader_among, parse_status
+from quorate.kv.acl.users import DEFAULT_NAME
+from quorate.node.findings.catalogue import findings_of, summarize
 from quorate.node.in_flight.relayed import MAX_RELAYED_COMMANDS
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import NodeStatus
@@ -30,6 +32,22 @@ MAX_LOCK_SCANS = 80
 """With `SCAN_COUNT`, one call examines about 20,000 names."""
 
 _NAMES_KEY = b"quorate:locks"
+_NEEDED_CALLS = {
+    "cluster": ["QUORATE.STATUS"],
+    "metrics": ["QUORATE.METRICS"],
+    "transfer": ["QUORATE.MEMBER TRANSFER 1"],
+    "remove": ["QUORATE.MEMBER REMOVE 1"],
+    "add": ["QUORATE.MEMBER ADD 1"],
+    "snapshot": ["QUORATE.SNAPSHOT"],
+    "backup": ["QUORATE.BACKUP BEGIN"],
+    "clients": ["CLIENT LIST"],
+    "slow": ["SLOWLOG GET"],
+    "keys": ["SCAN 0"],
+    "locks": ["ZCARD KEY", "EVAL_RO - 1 KEY"],
+    "feeds": ["QUORATE.FEED LIST"],
+}
+"""What a user must be permitted, so that the console offers each of its API calls."""
+_ASK = "QUORATE.ASK 1 QUORATE.STATUS"
 _LOCKS_SCRIPT = files(__package__).joinpath("locks.lua").read_bytes()
 _LIMITS = (SHOWN_LOCKS, MAX_LOCK_SCANS, SCAN_COUNT, SHOWN_CONTENDERS, SHOWN_TEXT_BYTES)
 
@@ -38,14 +56,19 @@ _LIMITS = (SHOWN_LOCKS, MAX_LOCK_SCANS, SCAN_COUNT, SHOWN_CONTENDERS, SHOWN_TEXT
 
 
 async def login(call: ApiCall) -> HttpResponse:
-    """Returns the user, this node and its cluster, and whether there are other users."""
+    """Returns the user and what it may do, this node, and the other nodes' client addresses."""
     await call.check_admitted()
     identity = call.store.identity
+    may = {name: call.may(*calls, key=_NAMES_KEY) for name, calls in _NEEDED_CALLS.items()}
+    may["add"] &= call.user == DEFAULT_NAME  # a new node knows no other user
+    members = call.node.replica.raft.configuration.members
     return json_response(
         {
             "user": call.user.decode(errors="replace"),
             "node": identity.node,
             "cluster": identity.cluster_id,
+            "may": may,
+            "others": [each.client_address for each in members if each.id != identity.node],
             "has_other_users": call.node.gateway.clients.has_other_users(),
         }
     )
@@ -61,16 +84,31 @@ async def cluster(call: ApiCall) -> HttpResponse:
     """Returns the statuses of all members, and what `quorate explain` finds in them."""
     own = parse_status(await call.client.call("QUORATE.STATUS"))
     assert own is not None
-    statuses, errors = await _ask_members(call, own)
-    findings, serves = explanation(statuses, errors)
+    if sees_all := call.may(_ASK) or len(own.members) < 2:
+        statuses, errors = await _ask_members(call, own)
+        findings, serves = explanation(statuses, errors)
+    else:
+        statuses, (findings, serves) = [own], _own_explanation(own)
     return json_response(
         {
             "serves": serves,
+            "sees_all": sees_all,
             "findings": findings,
             "members": (leader_among(statuses) or own).members,
             "statuses": statuses,
         }
     )
+
+
+def _own_explanation(own: NodeStatus) -> tuple[list[str], bool]:
+    """Like `explanation`, but draws no conclusion from the lack of the other nodes' statuses."""
+    leads = "no node leads" if own.leader is None else f"node {own.leader} leads"
+    first = (
+        f"{leads}, according to node {own.id}. This user may not see the other nodes, which needs "
+        "`+quorate.ask`"
+    )
+    found = summarize({own.id: findings_of(own)})
+    return [first, *(each.line for each in found)], own.leader is not None
 
 
 async def _ask_members(

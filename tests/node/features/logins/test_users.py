@@ -565,3 +565,10 @@ def test_users_of_valkey_are_accepted_unless_limited_to_databases():
     accepted, *refused = client.take_replies()
     assert accepted == b"OK"
     assert [str(reply).count("for single databases") for reply in refused] == [1, 1, 1]
+
+
+def test_a_password_without_a_name_may_be_that_of_a_restricted_user(secure, admin):
+    admin("ACL SETUSER password-only on >plain ~app:* +@read +acl|whoami")
+    client = Talk(secure, secure.followers[0], "plain")
+    assert client("ACL WHOAMI", "GET app:k", "GET k") == [b"password-only", None, "NOPERM"]
+    assert client("AUTH pw") == ["WRONGPASS"], "the password of another user"

@@ -273,9 +273,14 @@ class Authorizer(NodePart):
             self._parser.feeds = machine.feeds
         check_call(user, command, arguments, self._parser)
 
-    def may_monitor(self, connection: Connection) -> bool:
-        """Whether the known users allow a client to use `MONITOR`."""
-        return self._denial(connection, self._parser.commands[b"MONITOR"], [b"MONITOR"]) is None
+    def permits(self, connection: Connection, arguments: Arguments) -> bool:
+        """Whether the known users allow a client a call. This adds nothing to `ACL LOG`."""
+        command = self._parser.table.commands[arguments[0]]
+        return self._denial(connection, command, arguments) is None
+
+    def key_patterns(self, connection: Connection) -> list[bytes]:
+        selectors = self._user(connection).selectors
+        return [pattern for each in selectors for pattern, _ in each.keys or ()]
 
     def may_read_all_keys(self, connection: Connection) -> bool:
         return self._user(connection).permissions.reads_all_keys()

@@ -8,9 +8,9 @@ no password, the node behaves as if `default` had the node's password, and propo
 it. Before level 4 there is no such write, so each node enforces only its own password. The same is
 true of an embedded node at any level, since an application's state machine stores no users.
 
-An embedded node may also have a *caller*: a second user, who may only call the node's class. A
-client that logs in as `default` with one of the caller's passwords becomes the caller. So clients
-need no user name, and a node that requires no login yet accepts the same password.
+Some clients cannot send a user name. A client that logs in as `default` with a password of the user
+`password-only` becomes that user. On an embedded node, it becomes the *caller* instead: a second
+user, who may only call the node's class. A node that requires no login yet accepts any password.
 """
 
 from collections import OrderedDict
@@ -41,6 +41,7 @@ from quorate.protocol.levels import Since
 from quorate.protocol.status import Statistics
 from quorate.wire.resp_reply import OK
 
+PASSWORD_ONLY_USER = b"password-only"
 MAX_LOGIN_BYTES = 16 * 1024
 """The limit on name and password together, and on any request of an unauthenticated client."""
 
@@ -231,8 +232,9 @@ class KnownUsers:
     def authenticate(self, name: bytes, password: bytes) -> User | None:
         """Returns the user that these credentials log in as; None if they are wrong."""
         user = self.users.authenticate(name, password)
-        if user is None and name == DEFAULT_NAME and self._caller is not None:
-            return self.users.authenticate(self._caller.name, password)
+        if user is None and name == DEFAULT_NAME:
+            other = PASSWORD_ONLY_USER if self._caller is None else self._caller.name
+            return self.users.authenticate(other, password)
         return user
 
     def report(self, users: Users) -> None:

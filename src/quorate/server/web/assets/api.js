@@ -3,18 +3,25 @@
 import { utf8 } from "./bytes.js";
 
 const POLL_TIMEOUT_MS = 15_000;
-let authorization = null;
+const ALIVE_TIMEOUT_MS = 2500;
+let loginHeaders = null;
 
 export function setLogin(login) {
-  authorization = login && `Basic ${btoa(utf8(`${login.user}:${login.password}`))}`;
+  loginHeaders = login && {
+    Authorization: `Basic ${btoa(utf8(`:${login.password}`))}`,
+    "Quorate-User": encodeURIComponent(login.user),
+  };
 }
 
-export const hasLogin = () => authorization !== null;
+export const hasLogin = () => loginHeaders !== null;
+
+/** Whether the node's process answers. Unlike a call, this never waits for the cluster. */
+export const isAlive = () =>
+  fetch("livez", { signal: AbortSignal.timeout(ALIVE_TIMEOUT_MS) }).then((response) => response.ok, () => false);
 
 /** Returns the response, or throws an error with the node's message and the HTTP status. */
 export async function call(name, parameters = {}, signal = null) {
-  const headers = { "Content-Type": "application/json" };
-  if (authorization) headers.Authorization = authorization;
+  const headers = { "Content-Type": "application/json", ...loginHeaders };
   const request = { method: "POST", headers, body: JSON.stringify(parameters), signal };
   const response = await fetch(`api/${name}`, request).catch(() => {
     throw new Error("This node does not answer.");

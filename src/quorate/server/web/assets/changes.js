@@ -1,9 +1,12 @@
 // The dialogs that create, edit, expire and delete a key. A `target` is the key's database and name.
 
+import { read } from "./api.js";
 import { fromText, toText } from "./bytes.js";
 import { operate, order } from "./dialog.js";
-import { h } from "./dom.js";
+import { h, show } from "./dom.js";
+import { excerpt } from "./parts.js";
 
+const MAX_EDITED_BYTES = 16 * 1024;
 const VERBATIM = { autocapitalize: "off", autocomplete: "off", autocorrect: "off", spellcheck: "false" };
 const ESCAPES = "Type any byte as `\\xNN`, and a backslash as `\\\\`.";
 
@@ -30,6 +33,7 @@ export function createString(database, prefix, onCreated) {
       ttlField(""),
     ],
     verb: "Create",
+    draft: "new",
     async run(form) {
       const key = toText(fromText(form.get("key")));
       const result = await change("create", { database, key }, { value: fromText(input.value), ttl_s: ttlOf(form) });
@@ -39,14 +43,30 @@ export function createString(database, prefix, onCreated) {
   });
 }
 
+/** Returns the value of a string that is short enough to be edited, or else null. */
+const editable = ({ type, rows, length }) => (type === "string" && length <= MAX_EDITED_BYTES ? rows[0][0].data : null);
+
 function edit(target, seen, reload) {
   const input = valueInput(toText(seen, true)); // not read from the form's data, where a line may end in CR LF
+  const theirs = h("div.stack", { hidden: "" });
+
+  /** Shows the value that a client has written meanwhile, so that the next attempt may replace it. */
+  async function onConflict(error) {
+    const found = error.status === 409 && await read("key", { ...target, key: fromText(target.key) }).catch(() => null);
+    if (!found || [null, seen].includes(editable(found))) throw error;
+    seen = editable(found);
+    theirs.hidden = false;
+    show(theirs, h("p", "The value is now:"), excerpt("pre.long", found.rows[0][0]));
+    throw new Error("A client has changed the value. Save again to replace it with your text.");
+  }
+
   operate({
     heading: "Edit the value",
     text: `It is saved only if no client has changed it meanwhile. ${ESCAPES}`,
-    fields: [named(target), h("label", "Value", input)],
+    fields: [named(target), h("label", "Value", input), theirs],
     verb: "Save",
-    run: () => change("edit", target, { seen, value: fromText(input.value) }).finally(reload),
+    draft: JSON.stringify(target),
+    run: () => change("edit", target, { seen, value: fromText(input.value) }).catch(onConflict).finally(reload),
   });
 }
 
@@ -77,12 +97,12 @@ const remove = (target, seen, reload, onDeleted) => operate({
   },
 });
 
-/** The action buttons for a key. Only a string that is shown in full can be edited. */
-export function changeButtons(target, { type, rows, ttl_ms }, reload, onDeleted) {
-  const isWhole = type === "string" && atob(rows[0][0].data).length === rows[0][0].size;
-  const seen = isWhole ? rows[0][0].data : null;
-  return h("div.row",
-    isWhole && h("button", { onclick: () => edit(target, seen, reload) }, "Edit"),
-    h("button", { onclick: () => expire(target, ttl_ms, reload) }, "Time to live"),
-    h("button.danger", { onclick: () => remove(target, seen, reload, onDeleted) }, "Delete"));
+/** The buttons for the changes that the user may make to a key. */
+export function changeButtons(target, found, reload, onDeleted) {
+  const [seen, { may }] = [editable(found), found];
+  return [
+    may.edit && seen !== null && h("button", { onclick: () => edit(target, seen, reload) }, "Edit"),
+    may.expire && h("button", { onclick: () => expire(target, found.ttl_ms, reload) }, "Time to live"),
+    may.delete && h("button.danger", { onclick: () => remove(target, seen, reload, onDeleted) }, "Delete"),
+  ];
 }

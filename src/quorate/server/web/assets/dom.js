@@ -23,13 +23,13 @@ export function h(selector, ...children) {
   return element;
 }
 
-/** Updates an element's children. Reuses existing nodes, which preserves focus and selections. */
+/** Updates an element's children. Reuses nodes with the same label, which preserves focus and selections. */
 export function show(parent, ...children) {
   const wanted = present(children);
   wanted.forEach((node, position) => {
     const old = parent.childNodes[position];
     if (!old) parent.append(node);
-    else if (old.nodeName !== node.nodeName) old.replaceWith(node);
+    else if (old.nodeName !== node.nodeName || old.ariaLabel !== node.ariaLabel) old.replaceWith(node);
     else if (node instanceof Element) update(old, node);
     else if (old.data !== node.data) old.data = node.data;
   });

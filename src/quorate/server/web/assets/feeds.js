@@ -20,7 +20,7 @@ function row({ stream, prefix, length, max_length, oldest, last }) {
 }
 
 export function feeds({ root, query, poll }) {
-  const [contains, list] = [query.get("contains") ?? "", h("div.stack")];
+  const [contains, list] = [query.get("substring") ?? "", h("div.stack")];
   root.append(title("Feeds", "A reader can resume from any position between the oldest and the last."), nameFilter("feeds", contains), list);
   poll(3000, async () => {
     const { count, feeds: shown, is_cut } = await read("feeds", { contains: fromText(contains) });

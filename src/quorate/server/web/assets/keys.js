@@ -5,7 +5,7 @@ import { fromText, toText } from "./bytes.js";
 import { createString } from "./changes.js";
 import { h, show } from "./dom.js";
 import { counted } from "./format.js";
-import { searchField, searchForm, title } from "./parts.js";
+import { open, searchField, searchForm, title } from "./parts.js";
 import { showValue } from "./value.js";
 
 const DATABASES = 16;
@@ -14,14 +14,17 @@ const compare = new Intl.Collator("en", { numeric: true }).compare;
 
 const link = (query) => `#keys?${new URLSearchParams(query)}`;
 
-function keySearch({ database, prefix, contains }) {
+const searchOf = (query) =>
+  ({ database: query.get("database") ?? "0", prefix: query.get("prefix") ?? "", substring: query.get("substring") ?? "" });
+
+function keySearch({ database, prefix, substring }) {
   const options = Array.from({ length: DATABASES }, (_, each) =>
     h("option", { selected: String(each) === database }, String(each)));
   return searchForm(
     "keys",
     searchField("Begins with", "prefix", prefix),
-    searchField("Then contains", "contains", contains),
-    h("label", "Database", h("select", { name: "database" }, options)),
+    searchField("Then contains", "substring", substring),
+    h("label", "Database", h("select", { name: "database", onchange: ({ target }) => target.form.requestSubmit() }, options)),
   );
 }
 
@@ -32,7 +35,7 @@ function breadcrumbs({ database, prefix }) {
 }
 
 export function keys({ root, query, attempt, onQuery }) {
-  const search = { database: query.get("database") ?? "0", prefix: query.get("prefix") ?? "", contains: query.get("contains") ?? "" };
+  const search = searchOf(query);
   const database = Number(search.database);
   const [list, value] = [h("section.card.stack"), h("div.stack.value")];
   const [names, groups] = [new Set(), new Map()];
@@ -44,9 +47,10 @@ export function keys({ root, query, attempt, onQuery }) {
     const total = [...groups.values()].reduce((sum, count) => sum + count, names.size);
     const group = (prefix) => h("a.group", { href: link({ ...search, prefix }) }, h("span.data", prefix),
       h("span.soft", `${isComplete ? "" : "at least "}${counted(groups.get(prefix), "key")}`));
-    const name = (key) => h("a", { href: link({ ...search, key }), "aria-current": String(key === chosen) },
+    const name = (key) => h("a", { href: link({ ...search, key }), "aria-current": String(key === chosen), onclick() { if (key === chosen) choose(key); } },
       h("span.data", key || "(the empty key)"));
-    const links = [...[...groups.keys()].sort(compare).map(group), ...[...names].sort(compare).map(name)];
+    const { true: exact = [], false: rest = [] } = Object.groupBy(names, (key) => key === search.prefix + search.substring);
+    const links = [...exact.map(name), ...[...groups.keys()].sort(compare).map(group), ...rest.sort(compare).map(name)];
     show(
       list,
       breadcrumbs(search),
@@ -61,8 +65,9 @@ export function keys({ root, query, attempt, onQuery }) {
     if (isLoading) return;
     isLoading = true;
     await attempt(async () => {
-      const found = await read("keys", { database, cursor, prefix: fromText(search.prefix), contains: fromText(search.contains) });
+      const found = await read("keys", { database, cursor, prefix: fromText(search.prefix), contains: fromText(search.substring) });
       cursor = found.cursor;
+      create.hidden = !found.may_create;
       for (const key of found.keys) names.add(toText(key));
       for (const [prefix, count] of found.groups) groups.set(toText(prefix), (groups.get(toText(prefix)) ?? 0) + count);
       draw();
@@ -72,10 +77,11 @@ export function keys({ root, query, attempt, onQuery }) {
 
   function choose(key) {
     chosen = key;
-    const card = h("section.card.stack", h("p.soft", key === null ? "Choose a key to see its value." : "Loading …"));
+    const card = h("section.card.stack", { tabindex: -1 }, h("p.soft", key === null ? "Choose a key to see its value." : "Loading …"));
     value.replaceChildren(card);
     value.classList.toggle("unused", key === null);
     if (key === null) return;
+    card.focus({ preventScroll: true });
     showValue(card, { database, key }, () => onDeleted(key)).then(() => card.firstChild.scrollIntoView({ block: "nearest" }));
   }
 
@@ -89,24 +95,23 @@ export function keys({ root, query, attempt, onQuery }) {
   /** Shows the new key among those with the same prefix. */
   function onCreated(key) {
     const prefix = key.slice(0, key.lastIndexOf(":") + 1);
-    if (prefix === search.prefix && !search.contains) {
+    if (prefix === search.prefix && !search.substring) {
       names.add(key);
       history.replaceState(null, "", link({ ...search, key }));
       choose(key);
       draw();
     } else {
-      location.hash = link({ database, prefix, key });
+      open(link({ database, prefix, key }));
     }
   }
 
   onQuery((next) => {
-    const isSameSearch = Object.entries(search).every(([name, text]) => next.get(name) === text);
-    if (!isSameSearch || !next.has("key")) return false;
+    if (link(searchOf(next)) !== link(search)) return false;
     choose(next.get("key"));
     draw();
     return true;
   });
-  const create = h("button", { onclick: () => createString(database, search.prefix, onCreated) }, "New string");
+  const create = h("button", { hidden: "", onclick: () => createString(database, search.prefix, onCreated) }, "New string");
   root.append(title("Keys", "Grouped at each colon in their names.", create), keySearch(search), h("div.browser", list, value));
   choose(query.get("key"));
   load();

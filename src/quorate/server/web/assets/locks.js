@@ -30,7 +30,7 @@ function card({ name, limit, holders, holder_count, waiters, waiter_count }) {
 }
 
 export function locks({ root, query, poll }) {
-  const [contains, list] = [query.get("contains") ?? "", h("div.stack")];
+  const [contains, list] = [query.get("substring") ?? "", h("div.stack")];
   root.append(title("Locks", "Also semaphores and elections. Waiters are served from the top."), nameFilter("locks", contains), list);
   poll(2000, async () => {
     const { count, locks: shown, unreadable, is_cut } = await read("locks", { contains: fromText(contains) });

@@ -1,6 +1,5 @@
 // Lists the members, with actions to change the membership and the leader.
 
-import { read } from "./api.js";
 import { operate, order } from "./dialog.js";
 import { h, show } from "./dom.js";
 import { duration, number } from "./format.js";
@@ -34,10 +33,10 @@ const add = () => operate({
   run: (form) => order("add", { address: form.get("address").trim(), learner: form.has("learner") }),
 });
 
-function row(member, leader, ownId) {
+function row(member, leader, { node: ownId, may }) {
   const { id, status } = member;
   const isFollowed = leader && member.match_index !== null;
-  const mayLead = member.votes && !member.leads && !member.isMissing;
+  const mayLead = may.transfer && member.votes && !member.leads && !member.isMissing;
   return [
     h("strong", `Node ${id}`),
     member.role,
@@ -48,20 +47,20 @@ function row(member, leader, ownId) {
     isFollowed && duration(member.silent_ms / 1000),
     h("div.row",
       mayLead && h("button", { "aria-label": `Make leader: node ${id}`, onclick: () => transfer(id) }, "Make leader"),
-      id !== ownId && h("button.danger", { "aria-label": `Remove node ${id}`, onclick: () => remove(id, member.data_id) }, "Remove")),
+      may.remove && id !== ownId && h("button.danger", { "aria-label": `Remove node ${id}`, onclick: () => remove(id, member.data_id) }, "Remove")),
   ];
 }
 
 export function members({ root, session, poll }) {
   const list = h("div.stack");
   root.append(
-    title("Members", "A write needs a majority of the voters.", h("button.primary", { onclick: add }, "Add a node")),
+    title("Members", "A write needs a majority of the voters.", session.may.add && h("button.primary", { onclick: add }, "Add a node")),
     list,
   );
   poll(1500, async () => {
-    const all = membersOf(await read("cluster"));
+    const all = membersOf(await session.readCluster());
     const leader = all.find((member) => member.leads)?.status;
     const headings = ["Member", "Role", "For clients", "For nodes", "Release", "#Entries behind", "#Silent for", ""];
-    show(list, h("div.card", table(headings, all.map((member) => row(member, leader, session.node)))));
+    show(list, h("div.card", table(headings, all.map((member) => row(member, leader, session)))));
   });
 }

@@ -1,6 +1,5 @@
 // The overview section: cluster availability, nodes, data size and this node's load.
 
-import { read } from "./api.js";
 import { chart } from "./chart.js";
 import { h, show } from "./dom.js";
 import { duration, number, plural, size } from "./format.js";
@@ -20,10 +19,10 @@ function item(line) {
 const banner = (tone, heading, lines) =>
   h(`section.verdict.${tone}`, h("h1", { "aria-live": "polite" }, heading), h("ul", lines.map(item)));
 
-function verdict({ serves, findings: lines }, members) {
+function verdict({ serves, sees_all, findings: lines }, members) {
   const findings = lines.map((line) => FINDING.exec(line) ?? []);
   if (findings.some(([, , , name]) => name === "writes-stalled")) return banner("bad", "Writes do not complete", lines);
-  if (!serves) return banner("bad", "The cluster does not serve", lines);
+  if (!serves) return banner("bad", sees_all ? "The cluster does not serve" : "This node does not serve", lines);
   const tone = findings.some(([, severity]) => severity === "critical") ? "bad" : "warn";
   const missing = members.filter((member) => member.isMissing).length;
   if (missing) return banner(tone, `The cluster serves without ${missing} of its ${members.length} nodes`, lines);
@@ -42,14 +41,15 @@ function nodeCard({ id, role, status, client_address }, ownId) {
       Applied: number(status?.last_applied),
       Log: size(status?.raft_state_bytes),
     }),
+    facts({ Connections: number(status?.connections), "Requests a second": number(status?.commands_per_s) }),
   );
 }
 
 export function overview({ root, session, history, poll, onMetrics }) {
   const [summary, charts] = [h("div.stack"), h("div.columns")];
   root.append(summary, charts);
-  poll(1500, async () => {
-    const cluster = await read("cluster").catch((error) => {
+  if (session.may.cluster) poll(1500, async () => {
+    const cluster = await session.readCluster().catch((error) => {
       show(summary, banner("plain", "The state of the cluster is unknown", []));
       throw error;
     });
@@ -59,7 +59,9 @@ export function overview({ root, session, history, poll, onMetrics }) {
   });
   onMetrics((error) => {
     const [points, own] = [history.points, `node ${session.node}`];
-    if (error?.status === 403) return show(charts, h("p.soft", `No charts: ${error.message}`));
+    if (error?.status === 403 || !session.may.metrics) {
+      return show(charts, h("p.soft", sentence("This user may not see the charts, which needs `+quorate.metrics`.")));
+    }
     const now = points.at(-1) ?? {};
     return show(
       charts,

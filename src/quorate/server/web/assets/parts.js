@@ -39,13 +39,19 @@ export const others = (count, noun) => count > 0 && h("p.soft", `and ${counted(c
 export const searchField = (label, name, value) =>
   h("label", label, h("input", { name, value, autocapitalize: "off", autocomplete: "off", spellcheck: "false" }));
 
+/** Opens a section afresh, even if it is open. Unlike the user's navigation, this closes no dialog. */
+export function open(hash) {
+  if (location.hash !== hash) history.pushState(null, "", hash);
+  dispatchEvent(new Event("reopen"));
+}
+
 /** A form that opens a section, and stores the form's fields in the URL. */
 export function searchForm(section, ...fields) {
   function onsubmit(event) {
     event.preventDefault();
-    location.hash = `#${section}?${new URLSearchParams(new FormData(event.target))}`;
+    open(`#${section}?${new URLSearchParams(new FormData(event.target))}`);
   }
   return h("form.search", { role: "search", onsubmit }, fields, h("button.primary", "Search"));
 }
 
-export const nameFilter = (section, contains) => searchForm(section, searchField("Name contains", "contains", contains));
+export const nameFilter = (section, contains) => searchForm(section, searchField("Name contains", "substring", contains));

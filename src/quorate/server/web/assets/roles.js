@@ -9,8 +9,8 @@ export function membersOf(cluster) {
     const status = cluster.statuses.find(
       (each) => each.id === member.id && [each.data_id, ""].includes(member.data_id),
     );
-    const isMissing = member.is_in_touch === false || (!status && !member.is_in_touch);
-    const leads = status?.role === "leader" && status.term === term;
+    const isMissing = member.is_in_touch === false || (!status && !member.is_in_touch && cluster.sees_all);
+    const leads = cluster.sees_all ? status?.role === "leader" && status.term === term : cluster.statuses[0].leader === member.id;
     return { ...member, status, isMissing, leads, role: role(member, status, isMissing, leads) };
   });
 }
@@ -22,5 +22,6 @@ function role(member, status, isMissing, leads) {
     return badge("warn", "restoring");
   }
   if (!member.votes) return badge("plain", member.is_promoting ? "catching up" : "learner");
+  if (!status && !member.is_in_touch) return badge("plain", "not visible");
   return status?.leader === null ? badge("warn", "seeks a leader") : badge("plain", "follower");
 }

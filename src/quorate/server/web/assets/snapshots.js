@@ -1,6 +1,6 @@
 // Lists all nodes' snapshots, with actions to snapshot or back up this node.
 
-import { call, read } from "./api.js";
+import { call } from "./api.js";
 import { operate, order } from "./dialog.js";
 import { h, show } from "./dom.js";
 import { duration, number, size } from "./format.js";
@@ -11,7 +11,7 @@ const KEEP_DOWNLOAD_MS = 60_000;
 
 const snapshot = (node) => operate({
   heading: `Take a snapshot on node ${node}?`,
-  text: "The node goes on serving, and drops its log up to the snapshot.",
+  text: "The node goes on serving, and will restart faster. It keeps some of its log for nodes that fall behind.",
   verb: "Take snapshot",
   run: () => order("snapshot"),
 });
@@ -54,7 +54,7 @@ const row = ({ id, status, role }) => [
   status ? state(status) : role,
   number(status?.snapshot_index || NaN),
   size(status?.snapshot_bytes || NaN),
-  duration((status?.snapshot_age_ms ?? NaN) / 1000),
+  duration(Math.max(0, (status?.date_ms ?? status?.clock_ms) - (status?.snapshot_date_ms ?? NaN)) / 1000),
   size(status?.raft_state_bytes),
 ];
 
@@ -62,12 +62,12 @@ export function snapshots({ root, session, poll }) {
   const list = h("div.stack");
   root.append(
     title("Snapshots", "Each node takes one by itself when its log has grown.",
-      h("button", { onclick: () => snapshot(session.node) }, "Take a snapshot"),
-      h("button.primary", { onclick: backup }, "Download a backup")),
+      session.may.snapshot && h("button", { onclick: () => snapshot(session.node) }, "Take a snapshot"),
+      session.may.backup && h("button.primary", { onclick: backup }, "Download a backup")),
     list,
   );
   poll(1500, async () => {
-    const rows = membersOf(await read("cluster")).map(row);
-    show(list, h("div.card", table(["Member", "Snapshot", "#Up to index", "#Size", "#Age", "#Log"], rows)));
+    const rows = membersOf(await session.readCluster()).map(row);
+    show(list, h("div.card", table(["Member", "Snapshot", "#Up to index", "#Size", "#Age of its data", "#Log"], rows)));
   });
 }

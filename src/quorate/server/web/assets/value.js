@@ -9,6 +9,8 @@ import { badge, excerpt, facts, others, sentence, table } from "./parts.js";
 
 const HEADINGS = { list: ["Index", "Element"], hash: ["Field", "Value"], set: ["Member"], zset: ["Member", "#Score"] };
 const MAX_SHOWN_ROWS = 5000;
+const DAY_MS = 86_400_000;
+let expiryTimer;
 
 const data = (bytes) => excerpt("span.data", bytes);
 
@@ -41,29 +43,43 @@ function content(found, rows) {
   return table(HEADINGS[type], rows.map((row, index) => (type === "list" ? [number(index), ...cells(row)] : cells(row))));
 }
 
+/** Whether some bytes in a row are only the beginning of a longer value. */
+const isCut = (row) => (row.fields?.flat() ?? row).some((cell) => atob(cell.data).length < cell.size);
+
 /** `target` has the database and the name of the key. */
-export async function showValue(card, target, onDeleted, cursor = "0", earlier = []) {
+export async function showValue(card, target, onDeleted, { cursor = "0", earlier = [], showsLong = false } = {}) {
   const { database, key } = target;
+  const again = (options) => showValue(card, target, onDeleted, { showsLong, ...options });
   const heading = (type) => h("div.row.spread", h("h2.data", key), type && badge("good", type));
+  const refresh = h("button", { onclick: () => again() }, "Refresh");
+  clearTimeout(expiryTimer);
   try {
-    const found = await read("key", { database, key: fromText(key), cursor });
+    const found = await read("key", { database, key: fromText(key), cursor, shows_long: showsLong });
     const rows = [...earlier, ...found.rows];
-    const hasMore = found.cursor !== "0";
-    const onclick = () => showValue(card, target, onDeleted, found.cursor, rows);
+    if (found.ttl_ms >= 0 && found.ttl_ms !== null && found.ttl_ms < DAY_MS) {
+      expiryTimer = setTimeout(() => card.isConnected && again(), found.ttl_ms + 1000);
+    }
     show(
       card,
       heading(found.type),
+      h("div.row", refresh, changeButtons(target, found, again, onDeleted)),
       facts({
         ...(found.type === "string" ? { Length: size(found.length) } : { [found.type === "stream" ? "Entries" : "Elements"]: number(found.length) }),
         Memory: size(found.memory),
-        Expires: found.ttl_ms === -1 ? "never" : `in ${duration((found.ttl_ms ?? NaN) / 1000)}`,
+        "Read at": new Date().toLocaleTimeString(),
+        Expires: found.ttl_ms === -1 ? "never" : `${duration((found.ttl_ms ?? NaN) / 1000)} later`,
       }),
-      changeButtons(target, found, () => showValue(card, target, onDeleted), onDeleted),
-      content(found, rows),
-      hasMore && h("div.row.spread", h("p.soft", `${number(rows.length)} of ${number(found.length)}`),
-        rows.length < MAX_SHOWN_ROWS && h("button", { onclick }, "Show more")),
+      found.problem
+        ? h("p.notice.warn", sentence(found.problem))
+        : h(`div.stack.long.${found.type}`, { tabindex: 0 }, content(found, rows)),
+      h("div.row.spread",
+        found.cursor !== "0" && [
+          h("p.soft", `${number(rows.length)} of ${number(found.length)}`),
+          rows.length < MAX_SHOWN_ROWS && h("button", { onclick: () => again({ cursor: found.cursor, earlier: rows }) }, "Show more"),
+        ],
+        !showsLong && rows.some(isCut) && h("button", { onclick: () => again({ showsLong: true }) }, "Show long values")),
     );
   } catch (error) {
-    show(card, heading(), h("p.notice.bad", { role: "alert" }, sentence(error.message)));
+    show(card, heading(), h("div.row", refresh), h("p.notice.bad", { role: "alert" }, sentence(error.message)));
   }
 }

@@ -1,0 +1,65 @@
+"""Finds out whether a process listens at the addresses that it advertises.
+
+A port may be forwarded in ways that this machine cannot see, so the results are only warnings.
+"""
+
+import errno
+import socket
+from collections.abc import Mapping, Sequence
+
+from quorate.protocol.addresses import parse_address
+from quorate.server.ports.listening import addresses_of, shown_address
+
+_ELSEWHERE = errno.EADDRNOTAVAIL
+
+
+async def resolved(addresses: Sequence[str]) -> list[str]:
+    """Returns addresses with IP addresses instead of names. Omits a name that does not resolve."""
+    return [
+        shown_address((each.text, port))
+        for host, port in map(parse_address, addresses)
+        for each in await addresses_of(host)
+    ]
+
+
+async def why_not_served(kind: str, advertised: str, ports: Mapping[str, Sequence[str]]) -> str:
+    """Returns why connections to an advertised address would go astray; empty if they may not.
+
+    `ports` has the listen addresses of each kind of port, such as `client`.
+    """
+    targets = [each for each in await resolved([advertised]) if _bind_error(each) != _ELSEWHERE]
+    taken_by = [
+        each
+        for each, listened in ports.items()
+        if any(_covers(one, target) for one in await resolved(listened) for target in targets)
+    ]
+    is_forwarded = not taken_by and any(map(_bind_error, targets))  # another process listens there
+    if kind in taken_by or is_forwarded or not targets:
+        return ""
+    found = f"is its {taken_by[0]} port" if taken_by else "nothing listens on"
+    return (
+        f"this process advertises the {kind} address {advertised}, which {found}. Its {kind} port "
+        f"is {', '.join(ports[kind])}: correct one of them, unless NAT forwards the address"
+    )
+
+
+async def is_elsewhere(address: str) -> bool:
+    """Whether this machine has none of the IP addresses that an address stands for."""
+    return all(_bind_error(each) == _ELSEWHERE for each in await resolved([address]))
+
+
+def _bind_error(address: str) -> int | None:
+    host, port = parse_address(address)
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as trial:
+            trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            trial.bind((host, port))
+    except OSError as error:
+        return error.errno if error.errno in {errno.EADDRINUSE, errno.EACCES} else _ELSEWHERE
+    return None
+
+
+def _covers(listened: str, target: str) -> bool:
+    own, wanted = parse_address(listened), parse_address(target)
+    has_family = ":" in own.host or ":" not in wanted.host
+    return own == wanted or (own.port == wanted.port and own.is_wildcard and has_family)

@@ -1,0 +1,65 @@
+"""What the proxy tells its operator: its decisions, outages and rejections."""
+
+from tests.proxy.rig import Rig
+
+from quorate.proxy.core.watch import CHECK_PERIOD_US
+from quorate.wire.resp_client import encode_command
+from quorate.wire.resp_limits import MIB
+
+
+def watch(rig, seconds):
+    for _ in range(round(seconds * 1e6 / CHECK_PERIOD_US)):
+        rig.run(CHECK_PERIOD_US / 1e6)
+        rig.proxy.watch.check()
+
+
+def test_each_client_shows_its_library_and_timeout():
+    rig = Rig()
+    rig.connect("ioredis 5.6.1")
+    (listed,) = rig.connect().call("CLIENT LIST")
+    assert b"proxy-library=ioredis proxy-timeout-ms=0\n" in listed
+    assert b"proxy-library=unnamed proxy-timeout-ms=2800\n" in listed
+    assert rig.metric('library_clients{library="unnamed",timeout_seconds="2.8"}') == 1
+
+
+def test_short_outage_is_reported_although_no_command_fails():
+    rig = Rig()
+    client, notices = rig.connect("ioredis 5.6.1"), rig.route.cluster.outages.notices
+    client.call("GET k")
+    rig.crash()
+    client.begin("INCR k")
+    watch(rig, 1)
+    assert rig.metric("outages_total") == 1
+    assert rig.metric("oldest_wait_seconds") == 1
+    rig.restart()
+    assert client.replies(1) == [1]
+    assert [each.partition(",")[0] for each in (notices[0], notices[-1])] == [
+        "no Quorate node answers",
+        "a Quorate node serves again",
+    ]
+    assert rig.metric("outage_seconds") == rig.metric("oldest_wait_seconds") == 0
+
+
+def test_waiting_for_a_job_and_idling_are_no_outage():
+    rig = Rig()
+    rig.connect().begin("BLPOP jobs 0")
+    rig.connect().call("SUBSCRIBE news")
+    client = rig.connect()
+    watch(rig, 5)
+    client.begin("GET k")
+    rig.proxy.watch.check()
+    assert rig.metric("outages_total") == rig.metric("oldest_wait_seconds") == 0
+
+
+def test_rejections_are_counted_by_reason_and_spare_other_commands():
+    rig = Rig()
+    client, large = rig.connect(), encode_command("SET", bytes(MIB), "v")
+    client.write(encode_command("INCR", "n") + large + encode_command("INCR", "n"))
+    assert client.replies(3) == [1, "ERR", 2]
+    assert rig.metric('rejections_total{reason="size"}') == 1
+    client.write(encode_command("MULTI") + encode_command("INCR", "n") + large)
+    client.replies(3)
+    assert client.call("EXEC; GET n") == ["EXECABORT", b"2"]
+    rig.crash()
+    assert client.call("GET n") == ["UNAVAILABLE"]
+    assert rig.metric('rejections_total{reason="outage"}') == 1
