@@ -7,6 +7,7 @@ import subprocess
 import pytest
 from tests.cli.serve.test_errors import Node, refusal
 from tests.support.eventually import HANG_S
+from tests.support.faketime import faketime_library
 from tests.support.running import QUORATE, quorate
 
 from quorate.protocol.addresses import parse_address
@@ -70,8 +71,8 @@ def test_a_check_notices_the_id_of_another_machine(node):
     assert b"192.0.2.1:8001, which is not this machine's" in done.stderr
 
 
-def warnings_of(*arguments):
-    done = quorate(*arguments, "--initialize=c", "--check")
+def warnings_of(*arguments, env=None):
+    done = quorate(*arguments, "--initialize=c", "--check", env=env)
     assert done.returncode == 0, done.stderr
     return done.stderr.decode()
 
@@ -103,7 +104,8 @@ def test_a_check_tries_the_certificate(node, tmp_path):
     options = ("--initialize=c", member, "--days=2", f"--tls-dir={tmp_path}/tls")
     assert quorate("cert", "cluster", *options).returncode == 0
     moved = member.replace(",127.0.0.1", ",127.0.0.9")
-    text = warnings_of(*node.arguments[:-1], moved, f"--tls-dir={tmp_path}/tls")
+    later = {"LD_PRELOAD": faketime_library(), "FAKETIME": "+45h"}
+    text = warnings_of(*node.arguments[:-1], moved, f"--tls-dir={tmp_path}/tls", env=later)
     assert "renew it" in text
     assert "is not valid for 127.0.0.9" in text
 

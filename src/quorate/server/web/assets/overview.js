@@ -41,7 +41,10 @@ function nodeCard({ id, role, status, client_address }, ownId) {
       Applied: number(status?.last_applied),
       Log: size(status?.raft_state_bytes),
     }),
-    facts({ Connections: number(status?.connections), "Requests a second": number(status?.commands_per_s) }),
+    facts({
+      Clients: number(Math.max(0, status?.connections - 1)), // without the request for this status
+      "Requests a second": number(status?.commands_per_s),
+    }),
   );
 }
 
