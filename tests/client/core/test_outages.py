@@ -83,9 +83,14 @@ def test_default_port_of_redis_is_reported_at_once():
     ],
 )
 def test_causes(failure, cause, advice):
-    failures = {"127.0.0.1:1": str(failure)}
-    assert describe_failures(failures).startswith(f"127.0.0.1:1: {cause}")
+    failures = {"127.0.0.1:7001": str(failure)}
+    assert describe_failures(failures).startswith(f"127.0.0.1:7001: {cause}")
     assert advice in advice_on(failures)
+
+
+def test_trial_is_not_advised_to_the_operator_of_another_cluster():
+    assert "quorate up" not in advice_on({"127.0.0.1:7101": REFUSED})
+    assert "quorate up" not in advice_on({"127.0.0.1:7001": REFUSED}, has_served=True)
 
 
 def test_clerk_warns_while_it_keeps_trying():

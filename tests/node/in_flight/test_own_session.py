@@ -95,7 +95,7 @@ class Replica:
         self.moved_at = None
         self.is_in_debt = False
         taker = SnapshotTaker(SnapshotSettings())
-        self.tasks = Tasks(None, taker)
+        self.tasks = Tasks(None, taker, lambda: 0)
         self.pace = Pace(self.raft, self.tasks, taker, SECOND)
 
     def is_working(self, _now):
