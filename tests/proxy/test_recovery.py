@@ -256,6 +256,21 @@ def test_take_of_the_default_user_waits_for_its_password(rig, start):
     assert admin.call("LLEN l") == [1]
 
 
+def test_login_without_a_name_is_not_taken_for_the_administrator(rig, start):
+    admin = rig.connect()
+    admin.call("RPUSH l a; ACL SETUSER password-only on >plain ~* +@all")
+    admin.call("ACL SETUSER default >secret; AUTH secret")
+    take_and_die(rig, start(), "RPOP l", "AUTH secret")
+    second = start()
+    second.call("AUTH plain")
+    rig.run(2.5)
+    assert b" user=password-only " in second.call("AUTH plain; CLIENT INFO")[1]
+    assert not second.host.warnings
+    second.call("AUTH secret")
+    rig.run(0.1)
+    assert admin.call("LLEN l") == [1]
+
+
 def test_old_take_is_counted_and_deleted(rig, start, tmp_path):
     take_and_die(rig, start(), "RPOP l", "RPUSH l a")
     assert start(ahead_us=MAX_AGE_US + 1).counts() == [0, 1, 0]

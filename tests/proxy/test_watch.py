@@ -40,6 +40,20 @@ def test_short_outage_is_reported_although_no_command_fails():
     assert rig.metric("outage_seconds") == rig.metric("oldest_wait_seconds") == 0
 
 
+def test_pong_of_a_node_without_a_majority_ends_no_outage():
+    rig = Rig(3)
+    client, pinger = rig.connect("ioredis 5.6.1"), rig.connect()
+    client.call("INCR k")
+    for server in [each for each in rig.cluster.up if each is not rig.leader]:
+        server.kill(power=False)
+    client.begin("INCR k")
+    for _ in range(12):
+        pinger.begin("PING")
+        watch(rig, 0.5)
+    assert rig.metric("outages_total") == 1
+    assert rig.metric("outage_seconds") > 5
+
+
 def test_waiting_for_a_job_and_idling_are_no_outage():
     rig = Rig()
     rig.connect().begin("BLPOP jobs 0")
@@ -63,3 +77,5 @@ def test_rejections_are_counted_by_reason_and_spare_other_commands():
     rig.crash()
     assert client.call("GET n") == ["UNAVAILABLE"]
     assert rig.metric('rejections_total{reason="outage"}') == 1
+    watch(rig, 10)
+    assert rig.metric("outage_seconds") == 0, "no command knows whether it continues"

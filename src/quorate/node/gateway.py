@@ -141,6 +141,9 @@ class OpenConnections(NodePart):
         connection = self._connections.get(connection_id)
         return connection is not None and self._authorizer.permits(connection, arguments)
 
+    def user_name(self, connection_id: int) -> bytes:
+        return self._connections[connection_id].state.user_name
+
     def key_patterns(self, connection_id: int) -> list[bytes]:
         """Returns the key patterns in the rules of a client that is logged in."""
         return self._authorizer.key_patterns(self._connections[connection_id])

@@ -67,8 +67,6 @@ class _Server:
         config, life, tls = self._config, self._life, self._life.tls
         handle_signals(life.stop.signal, log.info, None if tls is None else tls.reload)
         host = config.client_address.rpartition(":")[0]
-        for warning in await unserved_addresses(config):
-            log.warning(warning)
         # Start HTTP first, so that health checks work while the node waits for its cluster.
         async with serving_http(config.listen_http, self._site.answer, tls, host=host):
             await life.run()
@@ -84,6 +82,7 @@ class _Server:
         with (
             limited_garbage_collection(),
             running_tasks(self._memory.follow(running), Defragmenter(running.node).watch()),
+            running_tasks(_log_unserved_addresses(running.config)),
             self._site.serving(running, stop),
         ):
             yield
@@ -124,6 +123,11 @@ class _Server:
             log.info(line)
         if IS_COMPILED and REASON_FOR_NO_NATIVE:  # an interpreted node logged its reason above
             log.info("scripts run more slowly without the C extension: %s", REASON_FOR_NO_NATIVE)
+
+
+async def _log_unserved_addresses(config: ServerConfig) -> None:
+    for warning in await unserved_addresses(config, trusts_listeners=True):
+        log.warning(warning)
 
 
 def _log_address_advice(config: ServerConfig, status: NodeStatus) -> None:

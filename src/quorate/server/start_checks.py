@@ -28,7 +28,7 @@ from quorate.server.ports.listening import (
     listen,
 )
 from quorate.server.ports.node_tls import NodeTls
-from quorate.server.ports.reachability import is_elsewhere, resolved, why_not_served
+from quorate.server.ports.reachability import is_own, resolved, why_not_served
 from quorate.storage.errors import DirectoryAccessError, NoDataError
 from quorate.storage.identity import FILE_NAME, Identity, decode_identity
 from quorate.wire.resp_limits import MIB
@@ -64,14 +64,14 @@ def check_node(config: ServerConfig) -> list[str]:
     return [*filter(None, warnings)]
 
 
-async def unserved_addresses(config: ServerConfig) -> list[str]:
+async def unserved_addresses(config: ServerConfig, *, trusts_listeners: bool = False) -> list[str]:
     """Returns warnings about listen options that do not fit the advertised addresses."""
     advertised = {
         "client": config.listen_client and config.client_address,
         "peer": config.listen_peer and config.peer_address,
     }
     reasons = [
-        await why_not_served(kind, address, config.ports)
+        await why_not_served(kind, address, config.ports, trusts_listeners=trusts_listeners)
         for kind, address in advertised.items()
         if address
     ]
@@ -80,7 +80,9 @@ async def unserved_addresses(config: ServerConfig) -> list[str]:
 
 async def _address_warnings(config: ServerConfig) -> list[str]:
     warnings = await unserved_addresses(config)
-    if await is_elsewhere(config.peer_address):
+    if not (own := await resolved([config.peer_address])):
+        warnings.append(f"the name in this node's address {config.peer_address} cannot be found")
+    elif not any(map(is_own, own)):
         warnings.append(
             f"node {config.node} has the address {config.peer_address}, which is not this "
             "machine's: check the node's id, unless the other nodes reach it through NAT"

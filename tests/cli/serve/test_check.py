@@ -83,8 +83,8 @@ def test_a_check_compares_listen_options_with_the_advertised_addresses(node):
     assert f"{node.client}, which is its peer port" in warnings_of(*node.arguments, *swapped)
     moved = (*node.arguments, f"--listen-client={other}")
     assert f"{node.client}, which nothing listens on" in warnings_of(*moved)
-    with socket.create_server(parse_address(node.client)):  # a forwarder
-        assert not warnings_of(*moved)
+    with socket.create_server(parse_address(node.client)):  # the old Redis
+        assert "another program listens on" in warnings_of(*moved)
     named = node.client.replace("127.0.0.1", "localhost")
     assert "advertises" not in warnings_of(*node.arguments, f"--listen-client={named}")
 
@@ -177,6 +177,8 @@ def test_a_node_is_ready_before_it_has_joined(node, start_as_service):
     assert start_as_service(*arguments).startswith("READY=1\n")
     connect(node.client)
     assert quorate(*arguments, "--check").returncode == 0, "beside the running node"
+    proxy = ("proxy", f"--listen={node.client}", f"--servers={node.peer}")
+    assert "already in use" in refusal(*proxy, "--check", status=1)
 
 
 def test_a_proxy_is_ready_without_a_cluster(node, start_as_service):

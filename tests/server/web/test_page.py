@@ -249,6 +249,13 @@ def test_typed_text_is_not_lost(browser, tmp_path):
         browser.find("dialog pre", "theirs")
         confirm(browser, "saved")
         assert client.get("k") == b"old and mine"
+        browser.find("pre", "mine")
+        browser.click("button", "Edit")
+        client.delete("k")
+        browser.click("dialog .primary")
+        browser.find("dialog .notice.bad", "was deleted")
+        confirm(browser, "created")
+        assert client.get("k") == b"old and mine"
 
 
 def test_users_are_offered_only_what_they_may_do(browser, tmp_path):

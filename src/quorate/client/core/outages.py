@@ -42,6 +42,8 @@ class OutageWatch:
         lost_elements: the number of abandoned pops that may have lost their elements.
         count: the number of outages that were reported.
         served_at: when a node last answered; 0 if none has.
+        needs_proof: whether to ignore replies that need no majority, such as `PONG`. Telling them
+            apart costs time, so it is done only on demand.
     """
 
     def __init__(self, port_example: str = _PORT_EXAMPLE) -> None:
@@ -52,15 +54,16 @@ class OutageWatch:
         self._failures: dict[str, tuple[int, str]] = {}
         self.count = 0
         self.served_at = 0
+        self.needs_proof = False
         self._warned_at: int | None = None
         self._began_at: int | None = None  # when the outage started; None until it is reported
         self._troubled_at = 0  # when a call last failed or waited
         self._is_explained = False  # whether a warning has given the causes of this outage
 
-    @property
-    def lasted_us(self) -> int:
-        """How long calls have failed or waited in the present outage; 0 outside one."""
-        return 0 if self._began_at is None else self._troubled_at - self._began_at
+    def lasted_us(self, now: int) -> int:
+        """How long calls have failed or waited; 0 outside an outage, or if none is trying."""
+        is_idle = now - self._troubled_at > MIN_WAIT_US
+        return 0 if self._began_at is None or is_idle else self._troubled_at - self._began_at
 
     def note_stall(self, since: int, now: int) -> None:
         """Reports an outage whose causes are not known yet. The proxy reports even short ones."""
@@ -71,7 +74,7 @@ class OutageWatch:
 
     def _begin(self, since: int) -> int:
         if self._began_at is None:
-            self._began_at = since
+            self._began_at, self.needs_proof = since, True
             self.count += 1
         return self._began_at
 
@@ -111,7 +114,7 @@ class OutageWatch:
 
     def note_served(self, now: int) -> None:
         """Records that a node has answered a call, which ends an outage."""
-        self.served_at = now
+        self.served_at, self.needs_proof = now, False
         if (began_at := self._began_at) is not None:
             self._began_at, self._is_explained, self._failures = None, False, {}
             if now - self._troubled_at > MAX_WAIT_US:  # no call has tried meanwhile

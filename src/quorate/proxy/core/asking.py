@@ -1,5 +1,7 @@
 """Helpers that the proxy's command handlers use to send a single request to a node."""
 
+from collections.abc import Sequence
+
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.errors import OutcomeUnknownError
 from quorate.client.core.pipelines.errors import NoRouteError
@@ -60,7 +62,7 @@ def query(client: ProxyClient, command: Words) -> Exchange[RawReply]:
 
 
 def check(
-    client: ProxyClient, command: Words, profile: Profile | None = None, then: Words | None = None
+    client: ProxyClient, command: Words, profile: Profile | None = None, then: Sequence[Words] = ()
 ) -> Exchange[RawReply]:
     """Like `ask`, but for a connection command, whose syntax and permission a node checks.
 
@@ -69,12 +71,12 @@ def check(
     pipeline.
 
     Args:
-        then: the check that the caller asks for next if this one succeeds.
+        then: the checks that the caller asks for next if this one succeeds.
     """
     pipeline, profile = client.pipeline, _without_database(profile or client.profile)
     if (reply := pipeline.take_early_check(profile, command)) is not None:
         return _accept(client, reply)
-    commands = [command] if then is None else [command, then]
+    commands = [command, *then]
     if is_handshake(command):
         commands += next_checks(client.input.peek(MAX_EARLY_CHECKS), profile.protocol)
     try:

@@ -40,7 +40,7 @@ MAX_HANDSHAKE_COMMAND_BYTES = 1024
 """A longer command is neither remembered nor checked early."""
 MAX_EARLY_CHECKS = 8
 
-_HANDSHAKE = frozenset({b"AUTH", b"HELLO", b"SELECT", b"QUORATE.LEADER"})
+_HANDSHAKE = frozenset({b"AUTH", b"HELLO", b"SELECT", b"QUORATE.LEADER", b"QUORATE.CLUSTER"})
 _HANDSHAKE_SUBCOMMANDS = frozenset(
     b"CAPA GETNAME ID INFO MAINT_NOTIFICATIONS NO-EVICT NO-TOUCH SETINFO SETNAME".split()
 )

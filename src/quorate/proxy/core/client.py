@@ -544,9 +544,7 @@ class ProxyClient:
             self._put_back(pops[::-1])
             replies, pops = [UNKNOWN] * len(replies), []
             self.shared.counters.count_error(UNKNOWN, "late", len(replies))
-        self.shared.counters.count_commands(len(replies))
-        if self.input.has_large_commands:
-            self.shared.counters.count_if_too_large(replies)
+        self.shared.counters.count_replies(replies)
         if self.links.has_written:
             self.pipeline.note_write()
         self.pipeline.note_replies(len(replies))

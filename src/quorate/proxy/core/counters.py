@@ -21,9 +21,6 @@ class ProxyCounters:
         self.unrecovered_takes = 0
         self.unjournaled_takes = 0
 
-    def count_commands(self, count: int) -> None:
-        self.commands += count
-
     def count_error(self, reply: bytes, reason: str, times: int = 1) -> None:
         if not times:
             return
@@ -33,8 +30,9 @@ class ProxyCounters:
         self.rejections["overload" if is_overload else reason] += times
         self.last_rejection = reply[1:_SHOWN_BYTES].decode(errors="replace").strip()
 
-    def count_if_too_large(self, replies: list[bytes]) -> None:
-        """Counts the errors of a node's or the proxy's limits on sizes."""
+    def count_replies(self, replies: list[bytes]) -> None:
+        """Also counts the errors of a node's or the proxy's limits on sizes."""
+        self.commands += len(replies)
         for reply in replies:
             if reply.startswith(b"-") and b" exceeds maximum " in reply[:_SHOWN_BYTES]:
                 self.count_error(reply, "size")

@@ -60,11 +60,6 @@ class ClientInput:
         return not self.owes_replies and self.is_between_commands
 
     @property
-    def has_large_commands(self) -> bool:
-        """Whether the parsed commands may exceed a limit on sizes, unless that was lowered."""
-        return self._parsed_bytes > CHUNK_BYTES
-
-    @property
     def buffered_bytes(self) -> int:
         return self.unparsed_bytes + self._parsed_bytes + self._parser.kept_bytes
 

@@ -8,17 +8,21 @@ from quorate.client.core.engine.route import Profile
 from quorate.client.core.errors import TlsError
 from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.requests import Words
+from quorate.kv.acl.users import DEFAULT_NAME
 from quorate.kv.errors import RefusedError
 from quorate.node.features.logins.commands import credentials_of_auth, parse_hello
+from quorate.node.features.logins.logins import PASSWORD_ONLY_USER
 from quorate.proxy.core.asking import check, pause, tell_pin
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.execution import Exchange
 from quorate.proxy.core.pinned import ID_IN_HELLO
 from quorate.wire.resp_reply import OK, encode_error
 
+_WHO = [b"QUORATE.CLUSTER"]
+
 
 def auth(client: ProxyClient, words: Words) -> Exchange[bytes]:
-    yield from _log_in(client, words, _next_protocol(client), None)
+    yield from _log_in(client, words, _next_protocol(client), [])
     return OK
 
 
@@ -30,14 +34,14 @@ def _next_protocol(client: ProxyClient) -> int:
     return client.protocol
 
 
-def _log_in(client: ProxyClient, words: Words, protocol: int, then: Words | None) -> Exchange[None]:
+def _log_in(client: ProxyClient, words: Words, protocol: int, then: list[Words]) -> Exchange[None]:
     shared, address, guess = client.shared, client.addresses[0], credentials_of_auth(words)
     attempts, login, arrived_at = shared.login_attempts, (b"AUTH", *guess), client.now()
     while pause_us := attempts.pause_us(address, guess, arrived_at=arrived_at, now=client.now()):
         yield from pause(client, pause_us)
     attempts.begin(address, guess)
     try:
-        yield from _check_login(client, words, Profile(login, protocol=protocol), then)
+        user = yield from _check_login(client, words, Profile(login, protocol=protocol), then)
     except RefusedError as error:
         if error.code == "WRONGPASS":
             attempts.failed.add(address, guess, client.now())
@@ -47,6 +51,7 @@ def _log_in(client: ProxyClient, words: Words, protocol: int, then: Words | None
     finally:
         attempts.end(address, guess)
     attempts.failed.accept(address, guess)
+    login = (b"AUTH", user, guess[1])
     profile = client.profile.with_login(login)
     may_select = not profile.database or (yield from _may_select(client, profile))
     client.context.log_in(login, may_select=may_select)
@@ -64,22 +69,28 @@ def _may_select(client: ProxyClient, profile: Profile) -> Exchange[bool]:
 
 
 def _check_login(
-    client: ProxyClient, words: Words, profile: Profile, then: Words | None
-) -> Exchange[None]:
+    client: ProxyClient, words: Words, profile: Profile, then: list[Words]
+) -> Exchange[bytes]:
+    """Returns the name of the user, on which its sessions and the recovery of its jobs depend."""
     try:
-        yield from check(client, words, profile, then)
+        if (name := profile.login[1]) != DEFAULT_NAME:
+            yield from check(client, words, profile, then)
+            return name
+        yield from check(client, words, profile, [_WHO, *then])
+        _, user, *_ = (yield from check(client, _WHO, profile)).value
     except NoRouteError as failure:
         refusal = failure.refusal
         if refusal is None or isinstance(refusal, TlsError) or (error := refusal.reply) is None:
             raise
         raise RefusedError(error.text, code=error.code) from None
+    return PASSWORD_ONLY_USER if user == PASSWORD_ONLY_USER else name
 
 
 def hello(client: ProxyClient, words: Words) -> Exchange[bytes]:
     protocol, name, credentials = parse_hello(words)
     protocol = protocol or client.protocol
     if credentials is not None:
-        yield from _log_in(client, [b"AUTH", *credentials], protocol, then=[b"HELLO"])
+        yield from _log_in(client, [b"AUTH", *credentials], protocol, then=[[b"HELLO"]])
     profile = client.profile._replace(protocol=protocol)
     reply = yield from check(client, [b"HELLO"], profile)
     client.context.use_protocol(protocol)

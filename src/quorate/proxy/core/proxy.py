@@ -171,7 +171,7 @@ class RedisProxy:
             (
                 "outage_seconds",
                 "How long commands have waited or failed in the present outage; 0 outside one.",
-                outages.lasted_us / 1e6,
+                outages.lasted_us(clients.host.now()) / 1e6,
             ),
             (
                 "oldest_wait_seconds",

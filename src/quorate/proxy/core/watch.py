@@ -7,7 +7,7 @@ from quorate.proxy.core.client import ProxyClients
 
 CHECK_PERIOD_US = 250_000
 STALL_US = 400_000
-"""It is an outage if a command has waited this long, and no node has answered anything."""
+"""It is an outage if a command has waited this long, and no node has served anything."""
 SUMMARY_PERIOD_US = 10_000_000
 """The least time between two lines about rejected commands."""
 
@@ -40,6 +40,7 @@ class ProxyWatch:
             has_failed = rejections["outage"] > self._timeouts  # some libraries wait only briefly
             if has_failed or now - since >= STALL_US:
                 self._outages.note_stall(min(since, self._checked_at), now)
+        self._outages.needs_proof = True
         self._checked_at, self._timeouts = now, rejections["outage"]
         if now >= self._next_summary_at and rejections != self._logged:
             new = {reason: count - self._logged[reason] for reason, count in rejections.items()}

@@ -73,6 +73,6 @@ def directory_name_problem(name: str) -> str:
         problem = f"the directory name {name!r} has quotes or spaces around it: remove them"
     elif name.startswith("~"):
         problem = f"the ~ in the directory name {name!r} was not expanded: write the full path"
-    elif variable := re.search(r"(?:^|/)(\$\{?\w+\}?)", name):
-        problem = f"{variable[1]} in {name!r} was not expanded: write the full path"
+    elif variable := re.search(r"\$\{\w+\}|(?<![^/])\$\w+", name):
+        problem = f"{variable[0]} in {name!r} was not expanded: write the full path"
     return "" if problem and Path(name).exists() else problem

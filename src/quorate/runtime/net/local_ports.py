@@ -61,7 +61,7 @@ def is_listening(pid: int, port: int) -> bool:
 
 
 def is_held_by_stranger(host: str, port: int) -> bool:
-    """Whether anything but this user's node or proxy listens at an address; False if unknown."""
+    """Whether anything but this user's own server listens at an address; False if unknown."""
     wanted = ip_address(host)
     return any(
         user != os.geteuid() or not any(_may_hold(each, inode) for each in _own_servers())
@@ -71,12 +71,17 @@ def is_held_by_stranger(host: str, port: int) -> bool:
 
 
 def _own_servers() -> Iterator[Path]:
-    """Yields this process, and each one that runs `quorate serve` or `quorate proxy`."""
-    yield Path("/proc/self")
-    for process in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):
-            if _SERVER_COMMAND.search((process / "cmdline").read_bytes()):
-                yield process
+    """Yields this process, and the other proxies if it is a proxy, or else the other nodes."""
+    yield (own := Path("/proc/self"))
+    wanted = _subcommand_of(own) or b"serve"
+    yield from (each for each in Path("/proc").glob("[0-9]*") if _subcommand_of(each) == wanted)
+
+
+def _subcommand_of(process: Path) -> bytes | None:
+    with contextlib.suppress(OSError):
+        if found := _SERVER_COMMAND.search((process / "cmdline").read_bytes()):
+            return found[1]
+    return None
 
 
 def _may_hold(process: Path, inode: str) -> bool:

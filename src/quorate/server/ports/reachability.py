@@ -22,30 +22,38 @@ async def resolved(addresses: Sequence[str]) -> list[str]:
     ]
 
 
-async def why_not_served(kind: str, advertised: str, ports: Mapping[str, Sequence[str]]) -> str:
+async def why_not_served(
+    kind: str,
+    advertised: str,
+    ports: Mapping[str, Sequence[str]],
+    *,
+    trusts_listeners: bool = False,
+) -> str:
     """Returns why connections to an advertised address would go astray; empty if they may not.
 
-    `ports` has the listen addresses of each kind of port, such as `client`.
+    `ports` has the listen addresses of each kind of port, such as `client`. With
+    `trusts_listeners`, another program at the advertised address is assumed to forward it.
     """
-    targets = [each for each in await resolved([advertised]) if _bind_error(each) != _ELSEWHERE]
+    targets = [each for each in await resolved([advertised]) if is_own(each)]
     taken_by = [
         each
         for each, listened in ports.items()
         if any(_covers(one, target) for one in await resolved(listened) for target in targets)
     ]
-    is_forwarded = not taken_by and any(map(_bind_error, targets))  # another process listens there
-    if kind in taken_by or is_forwarded or not targets:
+    is_held = not taken_by and errno.EADDRINUSE in map(_bind_error, targets)
+    if kind in taken_by or (is_held and trusts_listeners) or not targets:
         return ""
-    found = f"is its {taken_by[0]} port" if taken_by else "nothing listens on"
+    holder = "another program" if is_held else "nothing"
+    found = f"is its {taken_by[0]} port" if taken_by else f"{holder} listens on"
     return (
         f"this process advertises the {kind} address {advertised}, which {found}. Its {kind} port "
-        f"is {', '.join(ports[kind])}: correct one of them, unless NAT forwards the address"
+        f"is {', '.join(ports[kind])}: correct one of them, unless that address is forwarded"
     )
 
 
-async def is_elsewhere(address: str) -> bool:
-    """Whether this machine has none of the IP addresses that an address stands for."""
-    return all(_bind_error(each) == _ELSEWHERE for each in await resolved([address]))
+def is_own(address: str) -> bool:
+    """Whether this machine has the IP address of a resolved address."""
+    return _bind_error(address) != _ELSEWHERE
 
 
 def _bind_error(address: str) -> int | None:

@@ -54,7 +54,7 @@ class ApiCall:
 
     @property
     def user(self) -> bytes:
-        return self.access.username or b"default"
+        return self.node.gateway.clients.user_name(self.client.id)
 
     async def check_admitted(self) -> None:
         """Raises `HttpError` unless the node accepts the client as one of its users."""

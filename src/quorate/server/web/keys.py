@@ -127,7 +127,7 @@ async def show_key(call: ApiCall) -> HttpResponse:
     length = await client.call(_LENGTH_COMMANDS[kind], key)
     memory = memory if isinstance(memory, int) else None  # the user may lack the permission
     count = max(1, min(ELEMENTS_PER_CALL, ELEMENT_BYTES_PER_CALL * length // (memory or 1)))
-    may = _possible_changes(call, key, is_string=kind == b"string")
+    may = _possible_changes(call, key, is_short=kind == b"string" and length <= SHOWN_STRING_BYTES)
     try:
         if kind == b"stream":
             content = await _read_stream(client, lookup, count)
@@ -150,11 +150,11 @@ async def show_key(call: ApiCall) -> HttpResponse:
     )
 
 
-def _possible_changes(call: ApiCall, key: bytes, *, is_string: bool) -> dict[str, bool]:
+def _possible_changes(call: ApiCall, key: bytes, *, is_short: bool) -> dict[str, bool]:
     calls = {
         "edit": ["SET KEY - IFEQ - KEEPTTL"],
         "expire": ["EXPIRE KEY 1", "PERSIST KEY"],
-        "delete": ["DEL KEY", *_DELETE_IF_EQUAL * is_string],
+        "delete": ["DEL KEY", *_DELETE_IF_EQUAL * is_short],
     }
     machine = call.node.replica.state.machine
     is_feed = isinstance(machine, KeyValueMachine) and key in machine.feeds.by_stream

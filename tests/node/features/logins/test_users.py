@@ -572,3 +572,5 @@ def test_a_password_without_a_name_may_be_that_of_a_restricted_user(secure, admi
     client = Talk(secure, secure.followers[0], "plain")
     assert client("ACL WHOAMI", "GET app:k", "GET k") == [b"password-only", None, "NOPERM"]
     assert client("AUTH pw") == ["WRONGPASS"], "the password of another user"
+    admin("ACL SETUSER password-only nopass")
+    assert client("AUTH typo") == ["WRONGPASS"]

@@ -414,9 +414,9 @@ class ServerConnections:
         self.pin.served_at, self.has_served = now, True
         self.node_answered(now)
 
-    def node_answered(self, now: int) -> None:
+    def node_answered(self, now: int, *, ends_outage: bool = True) -> None:
         """Records a reply that the node may have given without the rest of the cluster."""
-        self._failures.note_answer(now)
+        self._failures.note_answer(now, ends_outage=ends_outage)
         if self._is_steady:
             return
         self._silence.reset_delay()

@@ -60,10 +60,11 @@ class FailureLog:
         self.count += 1
         self._outages.note_failure(server, failure, now)
 
-    def note_answer(self, now: int) -> None:
-        """Records that a node has answered a request, which ends an outage."""
+    def note_answer(self, now: int, *, ends_outage: bool) -> None:
+        """Records that a node has answered a request."""
         self.last = None
-        self._outages.note_served(now)
+        if ends_outage:
+            self._outages.note_served(now)
 
     def check_outage(self, now: int, *, has_work: bool) -> None:
         """Adds a warning if one is due after a new failure, and if a call is still waiting."""

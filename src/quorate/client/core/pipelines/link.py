@@ -250,9 +250,11 @@ class CommandLink(RoutedCore):
             request.move_to(LinkStage.ANSWERED)
             self._calls.end(request, self._now, request.replies)
             connections = self._connections
-            connections.node_answered(self._now)
-            if not connections.has_served:
-                connections.has_served = request.shows_service(value_of(reply))
+            needs_proof, is_proof = self._cluster.outages.needs_proof, False
+            if needs_proof or not connections.has_served:
+                is_proof = request.shows_service(value_of(reply))
+                connections.has_served |= is_proof
+            connections.node_answered(self._now, ends_outage=is_proof or not needs_proof)
             if request.next_profile is not None and not is_error(value_of(reply)):
                 connections.note_profile(request.next_profile)
 

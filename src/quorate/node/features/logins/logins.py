@@ -234,7 +234,9 @@ class KnownUsers:
         user = self.users.authenticate(name, password)
         if user is None and name == DEFAULT_NAME:
             other = PASSWORD_ONLY_USER if self._caller is None else self._caller.name
-            return self.users.authenticate(other, password)
+            user = self.users.authenticate(other, password)
+            if user is not None and user.passwords is None:  # `nopass` would accept any typo
+                return None
         return user
 
     def report(self, users: Users) -> None:

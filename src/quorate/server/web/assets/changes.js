@@ -2,11 +2,12 @@
 
 import { read } from "./api.js";
 import { fromText, toText } from "./bytes.js";
-import { operate, order } from "./dialog.js";
+import { drafts, operate, order } from "./dialog.js";
 import { h, show } from "./dom.js";
 import { excerpt } from "./parts.js";
 
 const MAX_EDITED_BYTES = 16 * 1024;
+const seenByDraft = new Map(); // the value that an unsaved text was meant to replace
 const VERBATIM = { autocapitalize: "off", autocomplete: "off", autocorrect: "off", spellcheck: "false" };
 const ESCAPES = "Type any byte as `\\xNN`, and a backslash as `\\\\`.";
 
@@ -48,13 +49,20 @@ const editable = ({ type, rows, length }) => (type === "string" && length <= MAX
 
 function edit(target, seen, reload) {
   const input = valueInput(toText(seen, true)); // not read from the form's data, where a line may end in CR LF
+  const draft = JSON.stringify(target);
+  if (drafts.has(draft)) seen = seenByDraft.get(draft);
+  seenByDraft.set(draft, seen);
   const theirs = h("div.stack", { hidden: "" });
 
   /** Shows the value that a client has written meanwhile, so that the next attempt may replace it. */
   async function onConflict(error) {
-    const found = error.status === 409 && await read("key", { ...target, key: fromText(target.key) }).catch(() => null);
-    if (!found || [null, seen].includes(editable(found))) throw error;
-    seen = editable(found);
+    const found = error.status === 409 && await read("key", { ...target, key: fromText(target.key) }).catch((failure) => failure);
+    if (found.status === 404) {
+      seen = null;
+      throw new Error("The key was deleted, or has expired. Save again to create it, without a time to live.");
+    }
+    if ([null, seen].includes(editable(found))) throw error;
+    seenByDraft.set(draft, (seen = editable(found)));
     theirs.hidden = false;
     show(theirs, h("p", "The value is now:"), excerpt("pre.long", found.rows[0][0]));
     throw new Error("A client has changed the value. Save again to replace it with your text.");
@@ -65,8 +73,12 @@ function edit(target, seen, reload) {
     text: `It is saved only if no client has changed it meanwhile. ${ESCAPES}`,
     fields: [named(target), h("label", "Value", input), theirs],
     verb: "Save",
-    draft: JSON.stringify(target),
-    run: () => change("edit", target, { seen, value: fromText(input.value) }).catch(onConflict).finally(reload),
+    draft,
+    run() {
+      const value = fromText(input.value);
+      const saving = seen === null ? change("create", target, { value }) : change("edit", target, { seen, value });
+      return saving.catch(onConflict).finally(reload);
+    },
   });
 }
 

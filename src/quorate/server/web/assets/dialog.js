@@ -10,11 +10,11 @@ export const order = async (name, parameters) => (await call(name, parameters)).
 /** The texts of dialogs that were closed without success, by the name of the draft. */
 export const drafts = new Map();
 
-const textsOf = (dialog) => [...dialog?.querySelectorAll(":is(input, textarea).data") ?? []];
+const textsOf = (dialog) => [...dialog?.querySelectorAll("input, textarea") ?? []];
 const isChanged = (dialog) => textsOf(dialog).some((field) => field.value !== field.defaultValue);
 
 addEventListener("beforeunload", (event) => {
-  if (drafts.size || isChanged(document.querySelector("dialog:has(.primary)"))) event.preventDefault();
+  if (drafts.size || isChanged(document.querySelector("dialog:has(.primary):has(textarea)"))) event.preventDefault();
 });
 
 /** `run` receives the form's data, and returns a result message. With `draft`, typed text is kept. */
@@ -37,6 +37,7 @@ export function operate({ heading, text, fields = [], verb, isDangerous = false,
     try {
       report("good", await run(new FormData(event.target)));
       submit.remove();
+      dialog.querySelector("[type=reset]")?.remove();
       drafts.delete(draft); // the dialog may have been closed meanwhile
       close.focus();
     } catch (error) {
