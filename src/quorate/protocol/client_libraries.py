@@ -88,7 +88,7 @@ def _look_up(name: bytes, version: bytes) -> ClientLibrary:
 
 def _match(name: bytes, version: bytes) -> re.Match[bytes] | None:
     text = b"%b %b" % (name.lower(), version)
-    return next(filter(None, (re.match(start, text) for start in _LIBRARIES)), None)
+    return next(filter(None, [re.match(start, text) for start in _LIBRARIES]), None)
 
 
 def recognised_name(library: ClientLibrary, name: bytes, version: bytes, client_name: bytes) -> str:
