@@ -102,7 +102,7 @@ def stream_line(*entries, **others):
 def test_format_is_as_promised():
     assert read(FILE) == RECORDS
     assert b"".join(lines_of(RECORDS)).decode() == FILE
-    assert FILE in (Path(__file__).parents[2] / "docs/reference/export-formats.md").read_text()
+    assert FILE in (Path(__file__).parents[2] / "docs/operate/export.md").read_text()
 
 
 data = st.binary(max_size=6) | st.text(max_size=6).map(str.encode) | st.just(b"base64")

@@ -1,4 +1,4 @@
-"""A command stops a cluster, and the steps of docs/operate/failing-command.md pass it."""
+"""A command stops a cluster, and the steps of docs/operate/repair.md pass it."""
 
 import re
 import shlex
@@ -95,9 +95,11 @@ def stop_cluster(nodes, leader):
 
 def test_the_steps_of_the_page_keep_every_other_write(tmp_path):
     """The page ran `verify` on any failed node, whose disk may lack the command that stopped it."""
-    (look,), (verify,), (recover,) = printed_steps("operate/failing-command.md", "The steps")
+    (look,), (verify,), (recover,) = printed_steps(
+        "operate/repair.md", "A command that stops the nodes"
+    )
     (start,), (move, join, add) = printed_steps(
-        "reference/restore-sources.md", "Starting the new cluster by hand"
+        "operate/backup.md", "Starting the new cluster by hand"
     )
     patient = ["--command-timeout-s=600"]  # without the leader's disk, a write needs both followers
     with Machines(tmp_path, steady(PROGRAM[-1]), patient) as machines:
