@@ -180,7 +180,7 @@ def test_rules_name_metrics_that_exist_and_say_what_to_do():
 
 
 def test_alerts_are_documented():
-    page = (DEPLOYED.parents[1] / "docs/reference/monitoring.md").read_text()
+    page = (DEPLOYED.parents[1] / "docs/operate/monitoring.md").read_text()
     assert re.findall(r"^\| `(Quorate\w+)`", page, re.MULTILINE) == list(CASES)
     assert [*CASES, *map(alert_name, FINDINGS)] == ALERTS
 
