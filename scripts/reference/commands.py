@@ -57,7 +57,7 @@ LEVELS = f"""\
 A new cluster supports all commands. A cluster created with an earlier release gets the commands of
 later feature levels when you [raise its level](../../operate/upgrade.md).
 
-Earlier levels also have [different limits and rules](../earlier-levels.md).
+Earlier levels also have [different limits and rules](../../operate/upgrade.md#feature-levels).
 
 | level | adds |
 |---|---|

@@ -90,7 +90,7 @@ def test_compose_neither_rebuilds_nor_pulls_an_existing_image():
 def test_compose_upgrade_recreates_each_service_alone():
     # Some versions of Compose recreate all dependents of a recreated service. If the upgrade left
     # `certificates` on the old image, the next `up` would therefore recreate all nodes.
-    page = (DOCS / "operate/upgrade-variants.md").read_text()
+    page = (DOCS / "operate/upgrade.md").read_text()
     commands = re.findall(r"^ *docker compose up (.*?)(?: \|\| break)?$", page, re.MULTILINE)
     assert all("--no-deps" in command for command in commands)
     recreated = {

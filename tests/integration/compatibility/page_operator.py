@@ -46,7 +46,7 @@ class Operator:
         self._machines = {machine.node: machine for machine in machines}
         self._desk = machines[0]
         self._install, self._ask, self._stop, self._downgrade = printed_blocks(
-            "upgrade-variants.md", "Plain processes"
+            "upgrade.md", "Plain processes"
         )
         *_, self._back_up, self._raise = printed_blocks("upgrade.md", "The steps")
 
