@@ -7,6 +7,9 @@ records a batch of messages in one script.
 The prefork pool gets a whole batch at once. In other pools, a delivery can last as long as a task,
 and Celery handles acknowledgements and signals only between two turns of kombu's loop. So they get
 one message in each turn.
+
+kombu's `basic_get`, which workers do not use, still pops and records in two separate writes.
+kombu's options `unacked_restore_*` and `unacked_mutex_*` have no effect.
 """
 
 # The base classes have no types, and are meant to be changed by these private methods.

@@ -13,6 +13,9 @@ Snapshots omit the fields added by a class version that is not in force yet. A n
 already set those fields, for example while it replays old commands, so their values can differ
 between nodes. Each node therefore resets them to their defaults before `upgrade` runs, as if it had
 just restored a snapshot.
+
+The alternatives to encoding the live object are worse: a full copy would double the memory, and
+`fork` is unsafe in an application with threads.
 """
 
 import hashlib

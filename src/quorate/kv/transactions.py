@@ -4,6 +4,16 @@ A transaction is a single command in the log, so it is executed entirely or not 
 a command that fails changes nothing, and the other commands still take effect. A transaction is
 rolled back if it reaches the work ceiling or exceeds the margin above `maxmemory`, or if one of its
 scripts is rolled back. The limits of earlier levels are in `old_levels.transactions`.
+
+For `WATCH`, each database divides its keys into 4,096 groups, and records which entry last changed
+each group. `EXEC` carries what `WATCH` read from these records, and every node compares that with
+the current records.
+
+- Since level 7, a flush keeps the records, and `EXEC` detects that a watched key is missing.
+- Swaps could make a key appear and disappear without a trace. So a swap aborts all watchers, unless
+  both databases are empty.
+- An application may write another key of the watched key's group on every attempt. Since level 8,
+  an abort therefore gives each watched key its own record.
 """
 
 from collections.abc import Iterable

@@ -3,6 +3,9 @@
 A journal is mapped into memory, so a write needs no system call. The kernel keeps what a process
 has written there when the process dies, so no fsync is needed either. A proxy locks its file before
 the file has its final name, and the kernel releases that lock only when the proxy has ended.
+
+A reboot may lose writes, and a copy of the file is unlocked while its owner lives. The header's
+boot id and inode number reveal both cases, and such a journal is only counted and deleted.
 """
 
 import contextlib

@@ -45,8 +45,8 @@ MAX_ARGUMENT_DEPTH = 100
 """The maximum nesting depth of an argument.
 
 `deepcopy` uses up to 6 of Python's 1,000 stack frames per level. The limit applies to clients'
-calls, pydantic models and attrs classes. Other records are exempt, because applications written for
-earlier releases pass linked records of any depth to their own node.
+calls, pydantic models and attrs classes. Other records are exempt, so that an application can pass
+linked records of any depth to its own node.
 """
 MAX_DOCUMENT_DEPTH = 400
 """The depth limit in any call for JSON-like lists and dicts, which use 2 frames per level."""

@@ -9,6 +9,12 @@ One binary search finds a key's feeds, however many feeds exist. Let Q be the gr
 that is not greater than the key. Any feed prefix P of the key satisfies P <= Q <= key, so Q also
 starts with P. It is therefore enough to store, for each Q, the few feeds whose prefixes Q starts
 with. This list is Q's *chain*.
+
+The log cannot serve as a feed, because it contains commands rather than their effects. Only the
+state machine appends to a feed. Keys under `quorate:` are neither evicted nor reported, so a feed
+never records its own changes. Every other change has an event, except for changes that consumers
+make to their group (`tests/kv/events/test_feed_mirror.py`). An expired key is reported when it is
+freed, which may be several entries after it became invisible.
 """
 
 from bisect import bisect_right

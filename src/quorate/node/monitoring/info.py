@@ -65,7 +65,7 @@ def _memory(node: Sources) -> Fields:
     peak, needed = peak_bytes(node), node.info.startup_bytes + data + node.status.raft_state_bytes
     return {
         "used_memory": used,
-        "used_memory_human": f"{used / 2**20:.2f}M",  # always in this unit, as in earlier releases
+        "used_memory_human": f"{used / 2**20:.2f}M",  # always in this unit
         **_size("used_memory_rss", used),
         **_size("used_memory_peak", peak),
         "used_memory_peak_perc": f"{percent(used, peak):.2f}%",

@@ -17,6 +17,10 @@ changes. A *frame* follows: a checksum, a length and an entry. A block whose che
 free, so a kill during a write does no harm. A take's reply is appended as a second frame if it
 fits. Otherwise an entry is replaced by writing a new block and then erasing the old one. If a kill
 leaves both, the proxy has not yet acted on the new one, so either is right if it has the element.
+
+A take is recorded before it is sent. Its reply is recorded before the session sends again, because
+the next batch frees the stored reply. Sending to the client and erasing the entry cannot be atomic,
+so the entry is erased last, which risks a duplicate instead of a loss.
 """
 
 import struct

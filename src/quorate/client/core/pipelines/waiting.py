@@ -15,6 +15,8 @@ During a slice, a node that cannot serve looks like a node with an empty queue. 
 slice of normal length only after it has served the connection. Until then, a slice is as short as
 possible, and its reply is due at once. Otherwise an application that abandons each call during its
 first slice would never find out that it needs another node.
+
+A Clerk uses a separate connection for each waiting call, so its fence does not cover that call.
 """
 
 import math

@@ -21,6 +21,14 @@ Only the functions in the section on deadlines accept it.
 
 Snapshots contain the data as it is, and nodes compare it. So the format is fixed by level 9, and
 equal members in equal order always give equal data.
+
+A scan cursor is a member's hash whether or not the collection is packed, so it stays valid across a
+conversion.
+
+After an upgrade to level 9, log entries pack the existing keys in hash order, about 60,000 members
+a second (`Keyspace.enter`). In an idle cluster, the leader appends entries for this. A key that is
+renamed, moved or swapped behind the current position is missed. It stays valid, and a later write
+packs it if it is small enough.
 """
 
 from array import array

@@ -31,6 +31,9 @@ waiting.
 A client with a session makes its own attempt, for which it gets a ticket. A quiet leader sends the
 ticket as soon as a session's push arrives, so the ticket travels while the push is being committed.
 Pushes in scripts get no early ticket.
+
+Waiters are local to their node. If they were replicated, each timeout would need a write, and a
+dead node's waiters would swallow jobs.
 """
 
 from functools import partial

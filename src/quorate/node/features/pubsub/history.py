@@ -1,4 +1,14 @@
-"""Keeps the latest published messages, so that a subscriber can resume on this node."""
+"""Keeps the latest published messages, so that a subscriber can resume on this node.
+
+A message's *position* is its entry's index and its number within that entry, so it is equal on all
+nodes. The kept messages are not replicated state: they change no result, count towards no
+replicated limit, and need no feature level. A restarted node refills its history from the log, and
+a node that installs a snapshot starts again from there.
+
+Messages without subscribers are kept too, because the leader drops a dead node's subscriber counts
+before those subscribers have moved. A subscriber that may have missed a message is disconnected,
+since that is the only sign of a gap that all clients understand.
+"""
 
 from bisect import bisect_left
 from collections import deque

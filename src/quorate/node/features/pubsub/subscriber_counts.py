@@ -18,6 +18,8 @@ rows, since any existing rows are left over from before a restart or from closed
 The leader drops the rows of nodes that are unresponsive or have left the cluster. Otherwise their
 subscribers would be counted forever. A node that is merely slow eventually applies that entry, and
 then closes its subscribers.
+
+Replicating the counts makes the results of `PUBLISH` and `PUBSUB` exact, even in scripts.
 """
 
 from collections import deque
