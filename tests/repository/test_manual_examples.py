@@ -11,15 +11,17 @@ pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {
-    "../README.md": {"greeting": b"hello, world"},
     "start.md": {"visits": b"1"},
     "develop/changes.md": {"config:colour": b"blue", "revenue": b"30"},
-    "develop/clerk.md": {"greeting": b"hello, world", "history": b"order 17;"},
+    "develop/clerk.md": {
+        "visits": b"1",
+        "placed": b"1",
+        "greeting": b"hello, world",
+        "history": b"order 17;",
+    },
     "develop/locks.md": {"report": b"finished", "quorate:locks": None},
-    "develop/redis-py.md": {"visits": b"1", "placed": b"1"},
-    "develop/scripts.md": {"balance": b"70"},
-    "develop/streams.md": {"revenue": b"30"},
-    "develop/transactions.md": {"alice": b"80", "bob": b"20"},
+    "develop/messages.md": {"revenue": b"30"},
+    "develop/transactions.md": {"alice": b"80", "bob": b"20", "balance": b"70"},
 }
 """What the examples of each page leave in the cluster."""
 
