@@ -7,8 +7,8 @@ which must have no other work.
 
 `docs/reference/performance.md` is the list of what is measured: each table stands directly under
 its commands. A cell gets what they print in the row and column of the same names, and an empty cell
-stays empty. So the page chooses among a program's figures. Its prose has none, but read it again
-after a run.
+stays empty. So the page chooses among a program's figures. The README's two tables follow from the
+page. The prose of both draws conclusions from the figures, so read it again after a run.
 
 All output stays in `build/figures/COMMIT/`, named after the last commit that changed the product. A
 command that has succeeded there is not repeated until its `.out` file is deleted, so a second call
@@ -49,6 +49,8 @@ README = ROOT / "README.md"
 PRODUCT = ("src", "compiled-modules.toml", "pyproject.toml", "setup.py")
 BLOCK = re.compile(rf"^```sh\n(?P<commands>(?:python .*\n)+)```\n\n{TABLE}", re.MULTILINE)
 ORIGIN = re.compile(r"^\*\*The figures are(?:.+\n)+", re.MULTILINE)
+JOBS_PER_RUN = 5000
+"""The jobs of one run under server faults, as the heading of that table says."""
 COMMAND_TIMEOUT_S = 1200
 CLEAN_UP_TIMEOUT_S = 20
 
@@ -156,62 +158,56 @@ def measure(page: str, folder: Path) -> tuple[str, list[str]]:
 # ------------------------------------------------------------------ the README
 
 
-def job_headlines(figures: Cells) -> Cells:
-    """Returns the README's table of jobs under faults. A cell lists the result of each run."""
+def safety(figures: Cells) -> Cells:
+    """Returns the README's table of jobs under server faults, with totals over all runs."""
 
-    def runs(rows: list[str], column: str) -> list[tuple[float, ...]]:
-        """Returns the figures of these rows for each run."""
-        return list(
-            zip(*(map(float, figures[row, column].split(", ")) for row in rows), strict=True)
-        )
+    def runs(rows: list[str], column: str) -> list[float]:
+        return [float(run) for row in rows for run in figures[row, column].split(", ")]
 
     cells = {}
-    for title, system in (
-        ("Quorate, through `quorate proxy`", "Quorate with proxy"),
-        ("Redis with Sentinel", "Redis with Sentinel"),
+    for workers, programs in (
+        ("Sidekiq, BullMQ and Celery", ("Sidekiq", "BullMQ", "Celery")),
+        ("Sidekiq with a small backlog", ("Sidekiq with fetcher",)),
     ):
-        rows = [f"{program}, {system}" for program in ("Sidekiq", "BullMQ", "Celery")]
-        for column in ("lost", "duplicated", "errors"):
-            cells[title, column] = ", ".join(f"{sum(run):.0f}" for run in runs(rows, column))
-        cells[title, "longest pause"] = f"{max(map(max, runs(rows, 'longest pause, s')))} s"
+        for server, system in (("Quorate", "Quorate with proxy"), ("Redis", "Redis with Sentinel")):
+            title, rows = f"{workers} on {server}", [f"{each}, {system}" for each in programs]
+            cells[title, "jobs"] = f"{len(runs(rows, 'lost')) * JOBS_PER_RUN:,}"
+            for column in ("lost", "duplicated", "errors"):
+                cells[title, column] = f"{sum(runs(rows, column)):,.0f}"
+            cells[title, "longest pause"] = f"{max(runs(rows, 'longest pause, s'))} s"
     return cells
 
 
-def job_ratios(figures: Cells) -> Cells:
-    """Returns the README's table of job throughput relative to Redis."""
+def cost(figures: Cells) -> Cells:
+    """Returns the README's table of throughput relative to Redis."""
 
-    def ratio(library: str) -> str:
-        return figures[f"{library} vs. Redis", "ratio"].split()[0]
+    def ratio(row: str) -> str:
+        return figures[row, "ratio"].split()[0]
 
-    bullmq = sorted((ratio(f"BullMQ with concurrency {each}") for each in (1, 32)), key=float)
+    def writes(system: str) -> float:
+        return float(figures["SET, 50 connections", system].replace(",", ""))
+
     ratios = {
-        "`quorate.celery`": ratio("Celery"),
-        "with results": ratio("Celery with results"),
-        "Sidekiq": ratio("Sidekiq"),
-        "RQ": ratio("RQ"),
-        "BullMQ": " to ".join(bullmq),
+        "`SET`, against one server": f"{writes('Quorate') / writes('Redis alone'):.2f}",
+        "`SET`": ratio("`SET` of 64 bytes"),
+        "`GET`": ratio("`GET` of 64 bytes"),
+        "a rate limiter's Lua script": ratio("a token bucket: a script with four calls"),
+        "Sidekiq": ratio("Sidekiq vs. Redis"),
+        "BullMQ, 32 jobs at a time": ratio("BullMQ with concurrency 32 vs. Redis"),
+        "RQ": ratio("RQ vs. Redis"),
+        "Celery with **Quorate's own batching transport**, `quorate.celery`": ratio(
+            "Celery vs. Redis"
+        ),
     }
-    return {("relative to Redis", heading): cell for heading, cell in ratios.items()}
+    return {(title, "Quorate's throughput / Redis's"): cell for title, cell in ratios.items()}
 
 
 def headlines(page: str) -> Cells:
     """Returns the cells of the README that follow from the page."""
-    figures = read_cells(page)
-    cells = job_headlines(figures) | job_ratios(figures)
-    # Throughput varies between runs, so each row takes both figures from the same table.
-    for title, load, other in (
-        ("Redis without replicas", "SET, 50 connections", "Redis alone"),
-        (
-            "Redis with two replicas, waiting for one with `WAITAOF`",
-            "`SET` of 64 bytes",
-            "Redis with two replicas",
-        ),
-        ("etcd with three nodes", "SET, 50 connections", "etcd"),
-    ):
-        for heading, system in (("that system", other), ("Quorate", "Quorate")):
-            throughput = round(float(figures[load, system].replace(",", "")), -2)
-            cells[title, heading] = f"{throughput:,.0f}"
-    return cells
+    # A comparison of two builds of Quorate has the same row names as one with Redis.
+    tables = [block[0] for block in BLOCK.finditer(page) if "--against" not in block["commands"]]
+    figures = read_cells("\n".join(tables))
+    return safety(figures) | cost(figures)
 
 
 def main() -> None:

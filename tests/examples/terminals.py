@@ -16,8 +16,8 @@ PAGES = ROOT / "docs/develop/embedding"
 _PORT = re.compile(r"\b7[56]\d\d\b")
 
 
-def programs_of(page):
-    return re.findall(r"```python\n(.*?)```", (PAGES / page).read_text(), re.DOTALL)
+def programs_of(page, directory=PAGES):
+    return re.findall(r"```python\n(.*?)```", (directory / page).read_text(), re.DOTALL)
 
 
 def files_of(example):

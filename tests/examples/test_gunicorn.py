@@ -38,7 +38,7 @@ class Site:
         self.servers = [self.start_gunicorn(node) for node in NODES]
 
     def start_gunicorn(self, node):
-        line = re.search(r"^gunicorn .* --bind", (PAGES / "clients.md").read_text(), re.MULTILINE)
+        line = re.search(r"^gunicorn .* --bind", (PAGES / "calls.md").read_text(), re.MULTILINE)
         address = f"127.0.0.{node}:{self.terminals.ports[7690]}"
         terminal = self.terminals.python("-m", *line[0].split(), address, "--no-control-socket")
         server = psutil.Process(terminal.pid)
@@ -107,7 +107,7 @@ def test_nothing_is_lost_or_doubled(tmp_path, monkeypatch, rounds):
     monkeypatch.setenv("ADMIN_PASSWORD", "secret")
     monkeypatch.setenv("CALL_PASSWORD", "web")
     names = ["payments.py", "node.py", "web.py"]
-    files = dict(zip(names, programs_of("clients.md"), strict=True))
+    files = dict(zip(names, programs_of("calls.md")[-3:], strict=True))
     files |= {"bank.py": files_of("bank")["bank.py"], "http-port": "7690"}
     rng = random.Random(1)
     with ThreadPoolExecutor(CUSTOMERS) as pool, Terminals(tmp_path, files) as terminals:

@@ -37,7 +37,7 @@ def test_snapshot_keeps_only_entries_that_continue_it(index, term, kept):
 
 
 def test_page_shows_the_loop_of_the_example():
-    (loop,) = programs_of("raft.md")
+    (loop,) = programs_of("README.md", EXAMPLES / "raft_alone")
     assert textwrap.indent(loop, "    ") in files_of("raft_alone")["server.py"]
 
 

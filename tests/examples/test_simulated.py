@@ -37,7 +37,7 @@ def load(tmp_path, monkeypatch):
 @pytest.mark.long
 def test_page_has_a_test_that_passes(load, simulation, monkeypatch):
     monkeypatch.setenv("QUORATE_SEEDS", "1")
-    files = dict(zip(["counter.py", "test_total.py"], programs_of("index.md"), strict=True))
+    files = dict(zip(["counter.py", "test_total.py"], programs_of("index.md")[:2], strict=True))
     load(files, "test_total", "test_total_never_falls")(simulation)
 
 

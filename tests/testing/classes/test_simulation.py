@@ -79,8 +79,8 @@ def shell(command, directory):
 
 
 def example_of_the_manual():
-    page = (ROOT / "docs/develop/embedding/testing.md").read_text()
-    return re.search(r"```python\n(.*?)```", page, re.DOTALL)[1], page
+    page = (ROOT / "docs/develop/embedding/index.md").read_text()
+    return re.search(r"`test_seats.py`.*?```python\n(.*?)```", page, re.DOTALL)[1], page
 
 
 @pytest.mark.soak
