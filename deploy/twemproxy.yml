@@ -1,4 +1,4 @@
-# Spreads keys over three clusters, each behind a `quorate proxy`; see docs/operate/several-clusters.md.
+# Spreads keys over three clusters, each behind a `quorate proxy`; see twemproxy.md.
 #
 # Keep the list of servers fixed, and identical on all machines. Keys are never rebalanced. If you
 # add a fourth cluster, about a quarter of the keys appear to be lost. If you remove that cluster

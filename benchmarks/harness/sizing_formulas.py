@@ -1,6 +1,6 @@
 """The formulas behind `docs/operate/deploy/sizing.md`, with rounded constants, in bytes.
 
-`docs/reference/sizing-formulas.md` gives some of them, with simpler bounds for log and disk space.
+That page gives some of them, with simpler bounds for log and disk space.
 """
 
 from typing import NamedTuple

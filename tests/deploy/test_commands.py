@@ -13,7 +13,8 @@ from quorate.cli.main import cli
 
 pytestmark = pytest.mark.machines
 
-PAGE = "operate/deploy/container-commands.md"
+COMPOSE_PAGE = "operate/deploy/containers.md"
+KUBERNETES_PAGE = "operate/deploy/kubernetes.md"
 TYPED = re.compile(
     r"(?:docker compose|kubectl) (?P<verb>exec|run) .*?(?P<container>quorate-1|certificates) "
     r"(?:-- )?(?P<command>.*?)(?: < (?P<input>\S+))?(?: > (?P<output>\S+))?"
@@ -78,7 +79,8 @@ def test_compose_gets_its_data_back_through_pipes(new_network):
     hosts = new_network(3).hosts
     machines = deployments.compose(hosts)
     maker = deployments.compose_container(hosts[0], deployments.compose_services()["certificates"])
-    lines = deployments.printed_commands(PAGE, ("docker compose exec", "docker compose run"))
+    beginnings = ("docker compose exec -T", "docker compose run")
+    lines = deployments.printed_commands(COMPOSE_PAGE, beginnings)
     back_up_and_restore(machines, {"quorate-1": machines[0], "certificates": maker}, lines)
 
     machines = deployments.compose(hosts, "my-cluster-2")
@@ -93,7 +95,7 @@ def test_compose_gets_its_data_back_through_pipes(new_network):
 def test_kubernetes_restores_through_pipes(new_network):
     pods, publish_names = deployments.kubernetes(new_network(3).hosts)
     publish_names()
-    lines = deployments.printed_commands(PAGE, "kubectl exec")
+    lines = deployments.printed_commands(KUBERNETES_PAGE, "kubectl exec")
     lines = [line for line in lines if "redis-password" not in line]  # a migration needs a Redis
     back_up_and_restore(pods, {"quorate-1": pods[0]}, lines)
     assert b"greeting" in pods[0].pipe(["quorate", "export", "--from", "/var/lib/quorate"])

@@ -26,7 +26,6 @@ pytestmark = [
     needs_kubernetes,
 ]
 
-COMMANDS_PAGE = "operate/deploy/container-commands.md"
 OLD, NEW = "0.7.0", yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
 MACHINES = [f"machine-{number}" for number in range(1, 6)]
 ROLLOUT_S = 1000
@@ -272,16 +271,16 @@ def drain(cluster):
 def back_up_and_restore(cluster):
     """The application keeps its connection, and continues from the value in the backup."""
     acknowledged = cluster.check_counter("before the backup")
-    cluster.run(printed_command(COMMANDS_PAGE, "kubectl exec quorate-1 -- quorate backup"))
+    cluster.run(printed_command(PAGE, "kubectl exec quorate-1 -- quorate backup"))
     cluster.run("quorate verify backup.tar")
     saved = json.loads(cluster.run("quorate export --from backup.tar | grep counter"))["value"]
     cluster.upgrade(maintenance=True)
     assert acknowledged <= int(saved) < cluster.check_counter("after the backup")
 
-    cluster.run(printed_command(COMMANDS_PAGE, "kubectl delete"))
+    cluster.run(printed_command(PAGE, "kubectl delete"))
     cluster.await_pods(3)
     cluster.run("kubectl wait pod/quorate-1 --for 'jsonpath={.status.phase}=Running' --timeout 2m")
-    cluster.run(printed_command(COMMANDS_PAGE, "kubectl exec -i quorate-1 -- quorate restore"))
+    cluster.run(printed_command(PAGE, "kubectl exec -i quorate-1 -- quorate restore"))
     cluster.follow(cluster.upgrade(clusterId="my-cluster-2"))
     cluster.upgrade(maintenance=False)
     cluster.check_rollout()

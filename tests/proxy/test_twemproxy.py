@@ -1,4 +1,4 @@
-"""Keys that twemproxy spreads over three clusters, as in docs/operate/several-clusters.md."""
+"""Keys that twemproxy spreads over three clusters, as in deploy/twemproxy.md."""
 
 import contextlib
 import re
@@ -15,7 +15,7 @@ from tests.support.eventually import eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-PAGE = Path(__file__).parents[2] / "docs/operate/several-clusters.md"
+PAGE = Path(__file__).parents[2] / "deploy/twemproxy.md"
 USERS = 24
 
 
