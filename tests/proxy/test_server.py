@@ -27,7 +27,7 @@ from quorate.wire.resp_limits import MIB
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-MANUAL = Path(__file__).parents[2] / "docs/reference/proxy.md"
+MANUAL = Path(__file__).parents[2] / "docs/develop/proxy.md"
 
 
 @contextlib.contextmanager
