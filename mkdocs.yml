@@ -21,7 +21,6 @@ markdown_extensions:
   - tables
   - toc: {permalink: true}
   - pymdownx.highlight
-  - pymdownx.snippets: {check_paths: true}
   - pymdownx.superfences
 
 plugins: [search]
@@ -39,121 +38,67 @@ nav:
       - Back up: operate/backup.md
       - Troubleshoot: operate/troubleshooting.md
   - Concepts:
-      - Guarantees: concepts/guarantees.md
-      - Exactly once: concepts/exactly-once.md
-      - Time and expiry: concepts/time.md
-      - Alternatives: concepts/alternatives.md
-      - Glossary: glossary.md
+      - concepts/guarantees.md
+      - concepts/time.md
+      - glossary.md
   - Develop:
-      - Any Redis client: develop/redis-clients.md
-      - Redis Cluster clients: develop/cluster-clients.md
-      - quorate.Redis: develop/redis-py.md
-      - Clerk: develop/clerk.md
-      - Queues: develop/queues.md
-      - Streams: develop/streams.md
-      - Messages: develop/messages.md
-      - Key events and client-side caches: develop/key-events.md
-      - Caches: develop/caches.md
-      - Transactions: develop/transactions.md
-      - Scripts: develop/scripts.md
-      - Locks and elections: develop/locks.md
-      - Change feeds: develop/changes.md
-      - Locks and feeds in the shell: develop/shell-scripts.md
-      - Recipes: develop/recipes.md
-      - Testing your application: develop/testing.md
+      - develop/unmodified.md
+      - develop/redis-clients.md
+      - develop/clerk.md
+      - develop/queues.md
+      - develop/messages.md
+      - develop/caches.md
+      - develop/transactions.md
+      - develop/locks.md
+      - develop/changes.md
+      - develop/testing.md
       - Frameworks and job queues:
-          - Celery: develop/programs/celery.md
-          - RQ: develop/programs/rq.md
-          - Sidekiq: develop/programs/sidekiq.md
-          - BullMQ: develop/programs/bullmq.md
-          - Django: develop/programs/django.md
-          - PHP and Laravel: develop/programs/php.md
+          - develop/programs/celery.md
+          - develop/programs/rq.md
+          - develop/programs/sidekiq.md
+          - develop/programs/bullmq.md
+          - develop/programs/django.md
+          - develop/programs/php.md
   - Operate:
-      - Overview: operate/index.md
-      - Deploy:
-          - On one machine: operate/deploy/local.md
-          - Containers: operate/deploy/containers.md
-          - Kubernetes: operate/deploy/kubernetes.md
-          - Commands in containers: operate/deploy/container-commands.md
-          - Running a node: operate/deploy/nodes.md
-          - Sizing and tuning: operate/deploy/sizing.md
-          - Measuring your cluster: operate/deploy/bench.md
-      - Security:
-          - Overview: operate/security/index.md
-          - TLS: operate/security/tls.md
-          - Users and permissions: operate/security/users.md
-      - Web console: operate/web-console.md
-      - Overload and slow nodes: operate/overload.md
-      - Members: operate/members.md
-      - Upgrading without systemd: operate/upgrade-variants.md
-      - Continuous archiving: operate/archive.md
-      - Import: operate/import.md
-      - Export: operate/export.md
-      - Beyond one cluster: operate/several-clusters.md
-      - Repair:
-          - Disaster recovery: operate/disaster.md
-          - A command that stops the nodes: operate/failing-command.md
-          - Replicas that differ: operate/replicas.md
-          - A wrong time: operate/date.md
+      - operate/deploy/containers.md
+      - operate/deploy/kubernetes.md
+      - operate/deploy/nodes.md
+      - operate/deploy/sizing.md
+      - operate/security/tls.md
+      - operate/security/users.md
+      - operate/members.md
+      - operate/archive.md
+      - operate/import.md
+      - operate/export.md
+      - operate/repair.md
   - Reference:
       - Commands:
           - As in Redis: reference/commands/index.md
           - Server: reference/commands/server.md
           - Quorate's own: reference/commands/quorate.md
           - By feature level: reference/commands/levels.md
-      - Differences from Redis: reference/differences.md
-      - Errors: reference/errors.md
-      - Limits: reference/limits.md
-      - The proxy: reference/proxy.md
-      - Job queues: reference/job-queues.md
-      - Waiting, caching and expiry: reference/behavior.md
-      - Node behavior: reference/node.md
-      - A node's memory: reference/node-memory.md
-      - Certificates and passwords: reference/credentials.md
-      - Upgrade notes: reference/upgrade-notes.md
-      - Feature levels: reference/earlier-levels.md
-      - Platforms: reference/platforms.md
-      - Python API: reference/python.md
-      - Protocol: reference/protocol.md
-      - The lock protocol: reference/lock-protocol.md
-      - Command line: reference/cli.md
-      - Status: reference/status.md
-      - Metrics: reference/metrics.md
-      - Findings: reference/findings.md
-      - Monitoring tools: reference/monitoring.md
-      - Backup and restore: reference/restore-sources.md
-      - Import sources: reference/import-sources.md
-      - Redis's settings: reference/redis-settings.md
-      - Export formats: reference/export-formats.md
-      - Sizing formulas: reference/sizing-formulas.md
-      - Performance: reference/performance.md
+      - reference/differences.md
+      - reference/errors.md
+      - reference/limits.md
+      - reference/python.md
+      - reference/protocol.md
+      - reference/cli.md
+      - reference/status.md
+      - reference/metrics.md
+      - reference/findings.md
+      - reference/performance.md
   - Embedding:
-      - Your own class: develop/embedding/index.md
-      - Classes: develop/embedding/classes.md
-      - Nodes and calls: develop/embedding/nodes.md
-      - Calls from other processes: develop/embedding/clients.md
-      - Testing a class: develop/embedding/testing.md
-      - Versions and large states: develop/embedding/versions.md
-      - Operating: develop/embedding/operating.md
-      - A command that fails: develop/embedding/failures.md
-      - Raft alone: develop/embedding/raft.md
+      - develop/embedding/index.md
+      - develop/embedding/classes.md
+      - develop/embedding/calls.md
+      - develop/embedding/operating.md
   - Internals:
-      - Architecture: internals/architecture.md
-      - From the Raft lab to this code: internals/lab-tour.md
-      - Snapshots: internals/background.md
-      - Blocking, messages and tracking: internals/waiting.md
-      - Overload and waiting requests: internals/overload.md
-      - Inside the proxy: internals/proxy.md
-      - Collections and change feeds: internals/data.md
-      - Compiled modules and C: internals/compiling.md
-      - Adding a command: internals/adding-a-command.md
-      - Feature levels: internals/levels.md
-      - Differences from the Raft paper: internals/raft.md
-      - Files on disk: internals/files.md
-      - The data of a class: internals/class-data.md
-      - Testing: internals/testing.md
-      - History checker: checker.md
-      - Internal terms: internals/terms.md
+      - internals/architecture.md
+      - internals/lab-tour.md
+      - internals/raft.md
+      - internals/files.md
+      - internals/testing.md
+      - internals/changing.md
 
 validation:
   omitted_files: warn

@@ -1,6 +1,6 @@
 """Compiles the core with mypyc, and the C of scripts, if `QUORATE_COMPILE` is 1.
 
-pyproject.toml has everything else. docs/internals/compiling.md has the rules for mypyc and for C.
+pyproject.toml has everything else. docs/internals/changing.md has the rules for mypyc and for C.
 """
 
 import ast

@@ -8,7 +8,7 @@ resources:
   - services.yaml
   - statefulset.yaml
   - disruption-budget.yaml
-# To restore or recover; see docs/operate/deploy/container-commands.md:
+# To restore or recover; see docs/operate/deploy/kubernetes.md#maintenance-and-restores:
 # patches: [{path: maintenance.yaml}]
 images:
   - name: quorate

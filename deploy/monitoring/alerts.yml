@@ -22,7 +22,7 @@ groups:
           summary: "At least half of the nodes of {{ $labels.job }} do not answer."
           action: >-
             Start the nodes again, with their data directories. Only if those are lost for good,
-            follow docs/operate/disaster.md. If they end at each start, follow docs/operate/failing-command.md.
+            follow docs/operate/repair.md#disaster-recovery. If they end at each start, follow docs/operate/repair.md#a-command-that-stops-the-nodes.
 
       - alert: QuorateFrequentElections
         expr: increase(quorate_raft_leader_changes_total[15m]) > 5

@@ -22,7 +22,8 @@ ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 PAGES = {
     path: path.read_text()
-    for path in [*sorted(ROOT.glob("*.md")), ROOT / "tests/README.md", *sorted(DOCS.rglob("*.md"))]
+    for pattern in ("*.md", "tests/README.md", "docs/**/*.md", "deploy/*.md", "examples/**/*.md")
+    for path in sorted(ROOT.glob(pattern))
 }
 LIMITS = PAGES[DOCS / "reference/limits.md"]
 MANUAL = "\n".join(text for path, text in PAGES.items() if DOCS in path.parents)

@@ -12,7 +12,7 @@ import uvloop
 from benchmarks.harness.embedding.member import Place, read_place, serve_asyncio, serve_blocking
 from pysyncobj import SyncObj, SyncObjConf, replicated
 
-PERIOD_S = 0.0003  # the fastest that we tried; the defaults are 0.05 and 0.1
+PERIOD_S = 0.0003  # tuned for throughput; the defaults are 0.05 and 0.1
 
 
 class Store(SyncObj):

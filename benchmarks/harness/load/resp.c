@@ -52,7 +52,7 @@ static const Step READ_FEED = {
                     FIELD, FIELD, FIELD, FIELD, FIELD, STRING, "%v"),
 };
 
-// The protocol of docs/reference/lock-protocol.md. With RESP 3, one connection takes replies and grants.
+// The protocol of docs/develop/locks.md. With RESP 3, one connection takes replies and grants.
 #define LOCK_SCRIPT \
     "EVALSHA %a 4 quorate:lock:load:holders quorate:lock:load:queue quorate:lock:load:leases " \
     "quorate:locks "

@@ -15,7 +15,7 @@ from quorate.kv.transactions import TRANSACTED
 from quorate.kv.writes import as_request, decode_write
 from quorate.replica.state_machine import ApplyError, Place
 
-GUIDE = "docs/operate/failing-command.md"
+GUIDE = "docs/operate/repair.md#a-command-that-stops-the-nodes"
 _SHOWN = 5
 _SHOWN_KEY_BYTES = 64
 

@@ -1,4 +1,4 @@
-"""Checks whether a recorded history is linearizable (docs/checker.md).
+"""Checks whether a recorded history is linearizable (docs/internals/testing.md).
 
 It is for anyone who tests a key/value store, and knows nothing about Quorate's nodes. Users import
 this package, `lines` and `page`, or run `quorate check`. Start reading at `verdict`, then `search`.

@@ -46,8 +46,8 @@ _MAX_LISTED = 8
 def check(ctx: click.Context, history: str, html: str | None, timeout: float) -> None:
     """Decides whether a recorded history is linearizable.
 
-    docs/checker.md describes the file format. The file may be compressed. Use `-` to read standard
-    input.
+    docs/internals/testing.md#history-checker describes the file format. The file may be compressed.
+    Use `-` to read standard input.
 
     The exit status is 0 if the history is linearizable and 1 if it is not. The status is 2 if the
     history is empty or unreadable, or if the search timed out.
@@ -108,7 +108,8 @@ def _parse(content: Unpacked, history: str) -> list[Operation]:
         raise CommandFailure(f"cannot read {history}: {NOT_TEXT}", ExitStatus.USAGE) from error
     except HistoryFormatError as error:
         raise CommandFailure(
-            f"{history}, {error}; docs/checker.md describes the format", ExitStatus.USAGE
+            f"{history}, {error}; docs/internals/testing.md#history-checker describes the format",
+            ExitStatus.USAGE,
         ) from error
 
 

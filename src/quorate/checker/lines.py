@@ -1,4 +1,4 @@
-r"""Reads and writes the checker's histories as JSON Lines (docs/checker.md, "The format").
+r"""Reads and writes the checker's histories as JSON Lines (docs/internals/testing.md).
 
 Keys, arguments and values are bytes, but JSON only supports text. They are written as UTF-8, with
 `\xNN` for each byte that is not valid UTF-8, and `\\` for a backslash.

@@ -1,4 +1,4 @@
-"""Renders the result of a linearizability check as a web page (docs/checker.md).
+"""Renders the result of a linearizability check as a web page (docs/internals/testing.md).
 
 The page shows a timeline for each client, together with the linearization. It is one self-contained
 file: `page.html` contains the layout and the script, and this module computes the data. Calls and

@@ -21,7 +21,7 @@ EXPIRY_WARNING_MS = 30 * 86_400_000
 """The maximum time before a certificate's expiry at which warnings start."""
 ADOPTION_ADVICE = (
     "make the class's commands deterministic, and choose one node's state with `quorate adopt`, "
-    "unless that is done (docs/develop/embedding/versions.md)"
+    "unless that is done (docs/develop/embedding/operating.md#adopting-one-nodes-state)"
 )
 FOUNDED_TWICE = "was founded twice"
 """Every release puts this text in the `trouble` of a link to a node from another bootstrap."""

@@ -1,6 +1,6 @@
 """The Raft algorithm without I/O, for applications that provide their own network and disk.
 
-docs/develop/embedding/raft.md describes the loop that drives a `Raft`.
+examples/raft_alone/README.md describes the loop that drives a `Raft`.
 """
 
 from quorate.raft.configuration import (

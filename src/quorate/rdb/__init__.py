@@ -1,6 +1,6 @@
 """Reads and writes values in RDB, the format Redis and Valkey use to save, send and `DUMP` data.
 
-The only specification is their `rdb.h` and `rdb.c`. docs/reference/export-formats.md lists what
+The only specification is their `rdb.h` and `rdb.c`. docs/operate/export.md#formats lists what
 Quorate supports. `DUMP`, `RESTORE`, the import and the export all use this package; `transfer.rdb`
 and `transfer.rdb_writer` add the structure of a whole file.
 

@@ -34,7 +34,7 @@ from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.state_machine import ApplyError, NewHistory, Place
 from quorate.storage.identity import Identity, ReportedFailure
 
-GUIDE = "docs/develop/embedding/failures.md"
+GUIDE = "docs/develop/embedding/operating.md#a-command-that-fails"
 
 
 class SkippingMachine(Protocol):

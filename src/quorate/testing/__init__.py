@@ -5,7 +5,7 @@ partition each `TemporaryNode`. With pytest, use the fixtures `quorate_node` and
 See docs/develop/testing.md for examples.
 
 `Simulation`, or the fixture `simulation`, runs a replicated class in virtual time and injects
-faults. See docs/develop/embedding/testing.md.
+faults. See docs/develop/embedding/index.md#a-test-with-crashes.
 
 `temporary` and `proxies` implement the real clusters, `classes` the simulation, and `pytest_plugin`
 the fixtures. The tools with which Quorate checks itself are in `quorate.verification`.

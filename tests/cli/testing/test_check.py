@@ -79,7 +79,8 @@ def test_bad_line_is_named(quorate, history):
     ended = quorate("check", path)
     assert (ended.returncode, ended.stdout) == (2, b"")
     assert ended.stderr.decode() == (
-        f"quorate: error: {path}, line 4: it returned at 4, before its call at 5; docs/checker.md "
+        f"quorate: error: {path}, line 4: it returned at 4, before its call at 5; "
+        "docs/internals/testing.md#history-checker "
         "describes the format\n"
     )
 

@@ -64,7 +64,7 @@ FROM_LEVEL_8 = {"interface/frame", "interface/kept_functions"} | {
 FROZEN_BYTECODE = {6: 78363529, 7: 2601871276}
 """By level. Bytecode also contains the line numbers, the variable names and the chunk name."""
 CHANGEABLE_BYTECODE = {7: 2933618161, 8: 1821383600}
-"""The rest of each level. Update it only for a change that docs/internals/levels.md allows."""
+"""The rest of each level. Update it only for a change that docs/internals/changing.md allows."""
 
 _TOKEN = re.compile(r"""--.*|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\w+|\S""")
 

@@ -15,8 +15,8 @@ _FORK_GAP = MessageGap("the process was forked")
 class Subscription:
     """Yields messages in the order in which they were published, until it is closed.
 
-    When its node fails, the subscription moves to another node and yields a `MessageGap`. No
-    message is missing between two gaps, and no message is ever delivered twice. A forked process
+    When its node fails, the subscription resumes on another node. If that node cannot supply the
+    missed messages, it yields a `MessageGap`. No message is ever delivered twice. A forked process
     resubscribes on its first read, which also yields a gap.
     """
 

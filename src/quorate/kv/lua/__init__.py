@@ -17,7 +17,7 @@ are priced by formula. A local variable named `holding` only declares a value as
 (`limits/stacks.lua`).
 
 Levels 6 and 7 load a file from `frozen/` if it is there, and otherwise share the current file.
-Before you edit a shared file, even a comment, copy it there (docs/internals/levels.md#scripts).
+Before you edit a shared file, even a comment, copy it there (docs/internals/changing.md#scripts).
 
 The `.lua` files are in `core/` (values, tables, guards), `libraries/`, `interface/` (the `redis`
 table, and running a script) and `limits/` (what each level counts). A file whose name ends in `6`

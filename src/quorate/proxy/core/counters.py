@@ -5,8 +5,9 @@ from typing import Final
 from quorate.node.calls.replies import READ_OVERLOADED, WRITE_OVERLOADED
 
 REASONS: Final = ("outage", "overload", "refused", "size", "memory", "pipeline", "resend", "late")
-"""Why the proxy rejects a command; `docs/reference/proxy.md` explains each."""
+"""Why the proxy rejects a command; `docs/develop/proxy.md` explains each."""
 _SHOWN_BYTES: Final = 200
+_ERROR: Final = 45  # "-"
 
 
 class ProxyCounters:
@@ -34,7 +35,7 @@ class ProxyCounters:
         """Also counts the errors of a node's or the proxy's limits on sizes."""
         self.commands += len(replies)
         for reply in replies:
-            if reply.startswith(b"-") and b" exceeds maximum " in reply[:_SHOWN_BYTES]:
+            if reply and reply[0] == _ERROR and b" exceeds maximum " in reply[:_SHOWN_BYTES]:
                 self.count_error(reply, "size")
 
     def count_takes(

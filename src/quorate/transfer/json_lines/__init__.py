@@ -1,6 +1,6 @@
 """Reads and writes records as JSON Lines, a format that later releases can also read.
 
-See docs/reference/export-formats.md.
+See docs/operate/export.md#formats.
 """
 
 from quorate.transfer.json_lines.reader import read_records
