@@ -139,10 +139,13 @@ jobs:
           merge-multiple: true
           path: dist
       - run: (cd dist && sha256sum -- *) >SHA256SUMS
+      # The release exists already if it was made on GitHub's page, or if this job is run again.
       - run: >-
-          gh release create "$GITHUB_REF_NAME" dist/* SHA256SUMS --verify-tag
+          gh release view "$GITHUB_REF_NAME" >/dev/null ||
+          gh release create "$GITHUB_REF_NAME" --verify-tag
           --title "Quorate ${GITHUB_REF_NAME#v}"
-          --notes "See CHANGELOG.md for the changes, and docs/install.md for how to use these files."
+          --notes "See CHANGELOG.md for the changes, and docs/install.md for how to use these files.";
+          gh release upload "$GITHUB_REF_NAME" dist/* SHA256SUMS --clobber
         env:
           GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}

@@ -13,6 +13,7 @@ from tests.support.running import QUORATE, error_of
 from quorate.cli.shell.prompt import MAX_KEYS, Help, complete_key
 from quorate.cli.shell.session import ShellConnection
 from quorate.client.connection.access import ANONYMOUS
+from quorate.runtime.net.local_ports import free_ports
 
 pytestmark = pytest.mark.processes
 
@@ -74,6 +75,8 @@ def test_a_wrong_password_is_not_an_unreachable_server(servers, tmp_path):
         text = error_of(quorate("shell", servers, *login, "PING"))
         assert text.startswith("no server accepts this client: ")
         assert ("starts or ends with a space" in text) == has_space
+    with_dead = f"{servers},127.0.0.1:{free_ports(1)[0]}"
+    assert error_of(quorate("shell", with_dead, *login, "PING")).startswith("no server can be used")
 
 
 def test_the_exit_status_tells_of_a_failure(servers):

@@ -310,7 +310,8 @@ class ShellSession:
 def _unreachable(failures: dict[str, str]) -> str:
     reasons = "; ".join(f"{server}: {reason}" for server, reason in failures.items())
     if (advised := with_advice(reasons)) != reasons:
-        return f"no server accepts this client: {advised}"
+        do_all_reject = all(with_advice(each) != each for each in failures.values())
+        return f"no server {'accepts this client' if do_all_reject else 'can be used'}: {advised}"
     text = f"no server can be reached: {reasons}"
     advice = advice_on(failures)
     return text if not advice or "(--client)" in text else f"{text}. {advice}"
