@@ -1,5 +1,6 @@
 """The compiled core does what its source does, and never runs in place of a changed source."""
 
+import ast
 import os
 import shutil
 import subprocess
@@ -73,6 +74,18 @@ def test_the_source_runs_after_a_change(tmp_path, changed):
     said = output(LOADED, PYTHONPATH=str(tmp_path))
     assert said.startswith("interpreted .py")
     assert "run `make compile` again" in said
+
+
+@pytest.mark.long
+def test_no_pattern_with_parts_is_bound_to_a_name():
+    """mypyc binds the name wrongly, which made every replicated `SET` fail in an import."""
+    for folder, names in tomllib.loads((ROOT / "compiled-modules.toml").read_text()).items():
+        for name in names:
+            tree = ast.parse((ROOT / f"src/quorate/{folder}/{name}.py").read_text())
+            for node in ast.walk(tree):
+                if isinstance(node, ast.MatchAs):
+                    has_parts = isinstance(node.pattern, ast.MatchOr | ast.MatchSequence)
+                    assert not has_parts, f"{folder}/{name}.py:{node.lineno}"
 
 
 def test_only_an_interpreted_core_is_reported():

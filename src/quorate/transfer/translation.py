@@ -228,8 +228,9 @@ def translate(words: Words) -> list[Words] | None:
 
 
 def _set(pairs: Words, options: Words) -> list[Words] | None:
-    match _without_conditions(options):
-        case ([] | [b"KEEPTTL"] | [b"PXAT", _]) as rest:
+    rest = _without_conditions(options)
+    match rest:
+        case [] | [b"KEEPTTL"] | [b"PXAT", _]:
             return [[b"SET", *pairs[at : at + 2], *rest] for at in range(0, len(pairs), 2)]
     return None
 

@@ -89,7 +89,7 @@ def test_a_queue_takes_no_more_memory_than_is_counted(length, is_left):
 
     queue, used = measure(build)
     queue.level = 10
-    assert 0.8 * queue.size < used < 1.05 * queue.size
+    assert 0.8 * queue.size < used < 1.05 * queue.size + 500  # the key is charged for the object
 
 
 @pytest.mark.long

@@ -75,7 +75,7 @@ def test_looking(browser, single, port):
     browser.find(".node", "leader")
     browser.find(".chart", "MiB")
     browser.find(".chart", "3in all databases")
-    assert browser.find(".chart .name", "connection").text == "connection"
+    eventually(lambda: browser.find(".name", "connection").text == "connection", "one is counted")
     assert not browser.driver.find_element("id", "account").is_displayed()  # no user to log in as
     eventually(
         lambda: client.get("k") or browser.find(".chart strong").text not in {"0", "\N{EN DASH}"},

@@ -92,6 +92,7 @@ def test_keys_are_grouped_and_patterns_are_text(port, client):
         "keys": [encoded(b"a:1")],
         "groups": [[encoded(b"a:b:"), 2]],
         "cursor": "0",
+        "may_create": True,
     }
     assert port.call("keys", prefix=b"a*[\\").json()["keys"] == [encoded(b"a*[\\\xff")]
     assert port.call("keys", contains=b":2").json()["keys"] == [encoded(b"a:b:2")]

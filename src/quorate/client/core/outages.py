@@ -65,6 +65,9 @@ class OutageWatch:
         is_idle = now - self._troubled_at > MIN_WAIT_US
         return 0 if self._began_at is None or is_idle else self._troubled_at - self._began_at
 
+    def ask_for_proof(self) -> None:
+        self.needs_proof = True
+
     def note_stall(self, since: int, now: int) -> None:
         """Reports an outage whose causes are not known yet. The proxy reports even short ones."""
         self._troubled_at = now

@@ -40,7 +40,7 @@ class ProxyWatch:
             has_failed = rejections["outage"] > self._timeouts  # some libraries wait only briefly
             if has_failed or now - since >= STALL_US:
                 self._outages.note_stall(min(since, self._checked_at), now)
-        self._outages.needs_proof = True
+        self._outages.ask_for_proof()
         self._checked_at, self._timeouts = now, rejections["outage"]
         if now >= self._next_summary_at and rejections != self._logged:
             new = {reason: count - self._logged[reason] for reason, count in rejections.items()}
