@@ -82,14 +82,14 @@ def measure(build):
 def test_a_queue_takes_no_more_memory_than_is_counted(length, is_left):
     def build():
         queue = List()
-        for number in range(4000):
+        for number in range(16_000):  # so that the process's other allocations do not matter
             queue.push([b"%0*d" % (length, number)], is_left=is_left)
             queue.drop(number % 4 // 3, is_left=not is_left)
         return queue
 
     queue, used = measure(build)
     queue.level = 10
-    assert 0.8 * queue.size < used < 1.05 * queue.size + 500  # the key is charged for the object
+    assert 0.8 * queue.size < used < 1.05 * queue.size
 
 
 @pytest.mark.long

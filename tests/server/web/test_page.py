@@ -257,6 +257,14 @@ def test_typed_text_is_not_lost(browser, tmp_path):
         confirm(browser, "created")
         assert client.get("k") == b"old and mine"
 
+        browser.click("button", "New string")
+        browser.press("private")
+        client.execute_command("ACL SETUSER bob on >pw ~* +@all")
+        client.execute_command("ACL SETUSER team:ann off")
+        log_in(browser, "bob")
+        browser.click("button", "New string")
+        assert browser.find("[name=key]").get_attribute("value") == "", "another user's text"
+
 
 def test_users_are_offered_only_what_they_may_do(browser, tmp_path):
     with running_cluster(tmp_path) as cluster, cluster.redis(cluster.leader()) as client:

@@ -1,4 +1,4 @@
-"""Finds and reserves free TCP ports on the loopback address."""
+"""Finds out which local TCP ports are free and who holds the others, and reserves free ones."""
 
 import atexit
 import contextlib

@@ -40,7 +40,7 @@ _CONTENT_TYPES = {
 }
 _CHALLENGE = (("WWW-Authenticate", 'Basic realm="Quorate", charset="UTF-8"'),)
 
-_NO_LEADER = "the cluster is down, or this node is cut off from it: the node knows no leader"
+_NO_LEADER = "the cluster is down, or this node is partitioned: the node knows no leader"
 
 _Handler = Callable[[ApiCall], Awaitable[HttpResponse]]
 _CALLS: dict[str, _Handler] = {

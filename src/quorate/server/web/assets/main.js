@@ -32,6 +32,7 @@ const [main, nav, where, account, trouble, silence] =
   ["main", "nav", "#where", "#account", "#trouble", "#silence"].map((selector) => document.querySelector(selector));
 
 let session = null; // user, node and cluster, with `history` and `end`; null before the login
+let lastUser = null; // who has typed the drafts
 let section = null; // name, `end`, and the listeners that the section has set
 
 /** Runs a section's API call and shows any error. Returns whether polling should continue. */
@@ -115,6 +116,8 @@ async function readCluster() {
 }
 
 function begin(found) {
+  if (found.user !== lastUser) drafts.clear();
+  lastUser = found.user;
   session?.end.abort();
   const own = (session = { ...found, statuses: [], readCluster, history: new History(), end: new AbortController() });
   document.title = `Node ${own.node} · ${own.cluster} · Quorate`;
