@@ -34,6 +34,7 @@ RELEASED_COMMANDS = {
     8: 0,
     9: 0,
     10: 0,
+    11: 0,
 }
 """The checksum of the names of each released level's commands on data."""
 

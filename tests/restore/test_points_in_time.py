@@ -19,6 +19,7 @@ from quorate.restore.points_in_time import (
 )
 from quorate.restore.replay import ArchiveReader, Replay
 from quorate.runtime.background import map_ahead
+from quorate.wire.announcement import LEVELS
 
 
 def in_tens(last):
@@ -43,7 +44,7 @@ def spans_of(findings):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("level", [1, 2, 3, 4, 5, 6, 7, 8, 9, 10])
+@pytest.mark.parametrize("level", range(1, LEVELS.offered + 1))
 def test_log_of_each_level_is_restored_and_verified(level):
     last = history_of(level).last
     archived = Archived(level, pieces=in_tens(last), snapshots=[last // 3, last // 2])
