@@ -22,6 +22,7 @@ SERVE_OPTIONS = ("--max-key-bytes", "1000")
 APPEND_ONLY = ("--appendonly", "yes", "--appendfsync", "always", "--aof-timestamp-enabled", "yes")
 BASE = b"REDIS0011\xfa\x08aof-base\xc0\x01\xfe\0\0\x07balance\x03100\xff" + bytes(8)
 FAR_MS = 4_000_000_000_000
+SAVED_S = 1_700_000_000
 
 
 def run(target, source, *options, stdin=b""):
@@ -236,8 +237,8 @@ def test_data_directory_stands_for_its_latest_files(target):
         dump = source.save()
         now_s = dump.stat().st_mtime
 
-        def imported(path, *, written_s):
-            for file in source.directory.glob("*/*"):
+        def imported(path, *, written_s, files="*/*"):
+            for file in source.directory.glob(files):
                 os.utime(file, (0, written_s))
             ended = run(target, path, "--replace")
             assert (ended.returncode, ended.stderr) == (0, b"")
@@ -246,7 +247,8 @@ def test_data_directory_stands_for_its_latest_files(target):
         assert imported(source.directory, written_s=now_s - 10) == (b"new", True)
         assert imported(source.directory / "appendonlydir", written_s=now_s - 10) == (b"old", True)
         os.utime(dump, (0, now_s + 20))  # as a copy that was made last
-        assert imported(source.directory, written_s=now_s + 10) == (b"old", False)
+        later = imported(source.directory, written_s=now_s + 10, files="*/*.incr.aof")
+        assert later == (b"old", False)
 
 
 def test_keydb_deadlines_are_kept_or_named(target, tmp_path):
@@ -311,14 +313,55 @@ def test_any_later_append_only_file_outdates_a_dump(target, tmp_path, name):
     assert succeeds(target, dump) == ""
 
 
+def saved_at(second, value):
+    """Returns an RDB file with this time inside, and the key `k`."""
+    key = rdb_bytes.item(0, rdb_bytes.strings(value), b"k")
+    return rdb_bytes.file(auxiliary(b"ctime", b"%d" % second), key)
+
+
+def data_directory(tmp_path, name, *, has_manifest, rewritten_s=SAVED_S - 60):
+    """Writes new files, as `cp -r` does. Returns the dump, the base file and the last file."""
+    base, incr = saved_at(rewritten_s, b"base"), commands("SET k appended")
+    (tmp_path / name).write_bytes(saved_at(SAVED_S, b"dumped"))
+    if not has_manifest:
+        (tmp_path / "a.aof").write_bytes(base + incr)
+        return tmp_path / name, tmp_path / "a.aof", tmp_path / "a.aof"
+    folder = folder_with(tmp_path, incr)
+    (folder / "a.aof.1.base.rdb").write_bytes(base)
+    return tmp_path / name, folder / "a.aof.1.base.rdb", folder / "a.aof.1.incr.aof"
+
+
+@pytest.mark.parametrize("has_manifest", [True, False])
 @pytest.mark.parametrize("name", ["dump.rdb", "dump-6379.rdb"])
-def test_dump_that_is_left_out_is_named(target, tmp_path, name):
-    """In a copy by `cp -r`, files from before `appendonly no` look newer than the dump."""
-    (tmp_path / name).write_bytes(rdb_bytes.file(auxiliary(b"ctime", b"1700000000")))
-    folder_with(tmp_path, commands("INCR balance"))
-    ended = run(target, tmp_path)
-    assert ended.returncode == 0
-    assert f"{name} is not imported" in ended.stdout.decode()
+def test_copy_that_hides_the_newest_files_is_rejected(target, tmp_path, name, has_manifest):
+    """After `cp -r`, files from before `appendonly no` were imported instead of the later dump."""
+    dump, _, last = data_directory(tmp_path, name, has_manifest=has_manifest)
+    error = error_of(run(target, tmp_path))
+    assert f"{name} may be newer" in error
+    assert error.endswith("Nothing was written")
+    assert f"{name} is not imported" in run(target, last).stdout.decode()
+    assert target.must("GET", "k") == b"appended"
+    succeeds(target, dump, "--single-file", "--replace")
+    assert target.must("GET", "k") == b"dumped"
+
+
+@pytest.mark.parametrize("has_manifest", [True, False])
+def test_copy_with_a_rewrite_after_the_dump_is_imported(target, tmp_path, has_manifest):
+    data_directory(tmp_path, "dump.rdb", has_manifest=has_manifest, rewritten_s=SAVED_S + 60)
+    succeeds(target, tmp_path)
+    assert target.must("GET", "k") == b"appended"
+
+
+@pytest.mark.parametrize("has_manifest", [True, False])
+def test_original_modification_times_show_the_newest_files(target, tmp_path, has_manifest):
+    """A later dump was left out if its name was not dump.rdb."""
+    dump, base, last = data_directory(tmp_path, "dump-6379.rdb", has_manifest=has_manifest)
+    for path, second in [(dump, SAVED_S + 0.5), (base, SAVED_S - 60), (last, SAVED_S - 30)]:
+        os.utime(path, (0, second))
+    assert "dump-6379.rdb may be newer" in error_of(run(target, tmp_path))
+    os.utime(last, (0, SAVED_S + 30))
+    succeeds(target, tmp_path)
+    assert target.must("GET", "k") == b"appended"
 
 
 def test_deduplication_state_is_dropped_with_a_warning(target, tmp_path):

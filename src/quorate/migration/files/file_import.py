@@ -19,10 +19,11 @@ from quorate.migration.files.layout import (
     QUORATE_ADVICE,
     append_only_in,
     compressed_one_by_one,
-    dump_near,
+    dumps_near,
     is_manifest,
     later_dump,
     locate,
+    may_be_later,
     plain_name,
     reject_outdated_dump,
     warn_of_other_shards,
@@ -122,6 +123,13 @@ class FileImport:
     def _latest_in(self, directory: Path, append_only: Path) -> Path:
         dump = later_dump(append_only)
         if dump is None or not dump.parent.samefile(directory):
+            for each in dumps_near(append_only):
+                if each.parent.samefile(directory) and may_be_later(each, append_only):
+                    raise SourceError(
+                        f"{each.name} may be newer than the append-only files. If Redis last ran "
+                        f"with appendonly yes, give {append_only}; otherwise give {each} with "
+                        "--single-file"
+                    )
             return append_only
         self._console.say(
             f"{dump.name} is newer than the append-only files. To import those instead, give "
@@ -135,10 +143,10 @@ class FileImport:
                 f"{dump} is newer than the append-only files. If appendonly was turned off, they "
                 "are outdated: import that file instead"
             )
-        elif (dump := dump_near(located)) is not None:  # a copy hides which files are newer
+        elif dumps := dumps_near(located):
             self._console.say(
-                f"{dump} is not imported. If appendonly was turned off before it was saved, import "
-                "that file instead, with --single-file"
+                f"{dumps[0]} is not imported. If appendonly was turned off before it was saved, "
+                "import that file instead, with --single-file"
             )
         return import_append_only(located, self._context)
 

@@ -272,10 +272,26 @@ def reject_outdated_dump(dump: Path) -> None:
                 )
 
 
-def dump_near(located: Path) -> Path | None:
-    """Returns the last modified RDB file beside append-only files."""
+def dumps_near(located: Path) -> list[Path]:
+    """Returns the RDB files beside append-only files, starting with the last modified."""
     paths = [path for each in _data_directories(located) for path in _files_in(each, "*.rdb")]
-    return max(filterfalse(is_part, paths), key=os.path.getmtime, default=None)
+    return sorted(filterfalse(is_part, paths), key=os.path.getmtime, reverse=True)
+
+
+def may_be_later(dump: Path, located: Path) -> bool:
+    """Whether nothing proves that the append-only files were written after a dump began.
+
+    The time inside their base file can prove it. Their modification times count only if one of the
+    files is no newer than the time inside the dump, which is not so in a copy by `cp -r`.
+    """
+    with contextlib.suppress(OSError, SourceError, UnpackError):  # then there is no choice
+        begun_s, paths = _begun_s(dump) or 0, _paths_of(located)
+        if is_manifest(located):
+            is_original = min(map(os.path.getmtime, paths)) < begun_s
+        else:
+            is_original = dump.stat().st_mtime < begun_s + 1
+        return begun_s > (_written_s(located) if is_original else _begun_s(paths[0]) or 0)
+    return False
 
 
 def later_dump(located: Path) -> Path | None:
