@@ -11,7 +11,7 @@ from tests.support.faketime import faketime_library
 from tests.support.running import QUORATE, quorate
 
 from quorate.protocol.addresses import parse_address
-from quorate.runtime.net.local_ports import free_ports, is_held_by_stranger
+from quorate.runtime.net.local_ports import free_ports, is_free, is_held_by_stranger
 from quorate.server.ports.listening import CannotListenError, UnixSocketSettings
 from quorate.server.start_checks import check_ports
 
@@ -125,6 +125,17 @@ def test_a_port_is_free_only_if_this_user_holds_it(monkeypatch):
         monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
         with pytest.raises(CannotListenError, match="already in use"):
             check_ports(ports, None)
+
+
+def test_a_port_is_free_if_its_process_cannot_be_seen():
+    """A check failed beside its own node in another container on the host's network."""
+    sender, receiver = socket.socketpair()
+    with sender, receiver:
+        with socket.create_server(("127.0.0.1", 0)) as server:
+            port = server.getsockname()[1]
+            socket.send_fds(sender, [b"x"], [server.fileno()])  # it listens, but is in no process
+        assert not is_free(port)
+        check_ports({"client": [f"127.0.0.1:{port}"]}, None)
 
 
 def test_another_user_may_hold_the_port_on_another_address(monkeypatch):

@@ -55,26 +55,27 @@ def is_listening(pid: int, port: int) -> bool:
 
     Only Linux exposes this, and only to the process's owner and to root.
     """
-    with contextlib.suppress(OSError):
-        return _has_socket(Path(f"/proc/{pid}"), {inode for _, _, inode in _listeners(port)})
-    return False
+    return _has_socket(Path(f"/proc/{pid}"), {inode for _, _, inode in _listeners(port)})
 
 
 def is_held_by_stranger(host: str, port: int) -> bool:
-    """Whether anything but this user's own server listens at an address; False if unknown."""
+    """Whether anything but this user's own server listens at an address; False if unknown.
+
+    The holder is unknown if it runs in another container, or in systemd's sandbox.
+    """
     wanted = ip_address(host)
     return any(
-        user != os.geteuid() or not any(_may_hold(each, inode) for each in _own_servers())
+        user != os.geteuid() or any(_has_socket(each, {inode}) for each in _strangers())
         for held, user, inode in _listeners(port)
         if held == wanted or held.is_unspecified or wanted.is_unspecified
     )
 
 
-def _own_servers() -> Iterator[Path]:
-    """Yields this process, and the other proxies if it is a proxy, or else the other nodes."""
-    yield (own := Path("/proc/self"))
-    wanted = _subcommand_of(own) or b"serve"
-    yield from (each for each in Path("/proc").glob("[0-9]*") if _subcommand_of(each) == wanted)
+def _strangers() -> Iterator[Path]:
+    """Yields the other processes, except the proxies if this is a proxy, or else the nodes."""
+    own = Path("/proc/self").resolve()
+    kind = _subcommand_of(own) or b"serve"
+    return (p for p in Path("/proc").glob("[0-9]*") if p != own and _subcommand_of(p) != kind)
 
 
 def _subcommand_of(process: Path) -> bytes | None:
@@ -84,19 +85,13 @@ def _subcommand_of(process: Path) -> bytes | None:
     return None
 
 
-def _may_hold(process: Path, inode: str) -> bool:
-    try:
-        return _has_socket(process, {inode})
-    except OSError as error:  # systemd's sandbox hides a service's files even from its own user
-        return isinstance(error, PermissionError)
-
-
 def _has_socket(process: Path, inodes: set[str]) -> bool:
     links = {f"socket:[{inode}]" for inode in inodes}
-    for descriptor in (process / "fd").iterdir():
-        with contextlib.suppress(FileNotFoundError):  # closed meanwhile
-            if str(descriptor.readlink()) in links:
-                return True
+    with contextlib.suppress(OSError):
+        for descriptor in (process / "fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):  # closed meanwhile
+                if str(descriptor.readlink()) in links:
+                    return True
     return False
 
 
