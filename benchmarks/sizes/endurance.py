@@ -4,10 +4,14 @@
         [--rate COMMANDS_A_SECOND] [--rest]
 
 The nodes first store `--keys` sessions, and collections of 50 to 600 members. Then a mixed load and
-a BullMQ queue run beside that data; `make build/jobs/.installed` installs BullMQ. Without `--rate`,
-the mixed load runs at half of its measured maximum. Each round starts with a fault of a node, and
-a fault of the queue's workers or proxy. A restart would hide a leak, so node 3 is the only node
-that is killed, and the queue has a proxy of its own, which is not measured.
+the queues of BullMQ and Sidekiq run beside that data, and three subscribers receive 1,000 messages
+a second through the proxy. `make install-test-programs` installs the libraries. Without `--rate`,
+the mixed load runs at half of its measured maximum.
+
+Each round starts with a fault of a node, and a fault of BullMQ's workers or proxy. During the
+node's fault, Sidekiq's proxy is killed, so that only its journal knows of the jobs that it has
+popped. A restart would hide a leak, so node 3 is the only node that is killed, and each queue has a
+proxy of its own, which is not measured.
 
 In one round of five, the fault is followed by a burst of long scripts through the proxy, at five
 times the cluster's capacity. In another round, a follower is slowed to a tenth of its CPU time.
@@ -26,6 +30,7 @@ The run passes, with exit status 0, if
 * the bursts have caused rejections, and the number of executed scripts agrees with their replies;
 * no lock has been lost, and every client of a storm has been served;
 * each increment of a counter through the proxy has taken effect once;
+* each subscriber has received every acknowledged message once and in order, without a disconnect;
 * every accepted job has run, and the stored data is unchanged.
 
 A node reuses the memory that it has freed, which can hide a leak. With `--rest`, each quarter
@@ -54,8 +59,9 @@ from pathlib import Path
 import psutil
 import uvloop
 from benchmarks.harness.cluster_watch import wait_until_caught_up, wait_until_current
-from benchmarks.harness.jobs.programs import INSTALLED
+from benchmarks.harness.jobs import programs
 from benchmarks.harness.jobs.steady_queue import SteadyQueue
+from benchmarks.harness.messages.numbered import NumberedMessages
 from benchmarks.harness.mixed_load import MixedLoad
 from benchmarks.harness.overload.clients import COUNTER, OK, Outcome, Writers
 from benchmarks.harness.overload.cpu_limits import CpuLimits
@@ -80,9 +86,11 @@ FAULTS = (
     ("kill", 3, 1, SteadyQueue.kill_proxy, None),
     ("cut", 2, 1, SteadyQueue.kill_worker, "storm"),
 )
-"""The fault, its node, the leader for the rest of the round, the queue's fault, and the sequel."""
+"""The fault, its node, the leader for the rest of the round, BullMQ's fault, and the sequel."""
 RESTARTED = NodeId(3)
 FAULT_S = 4
+PROXY_KILL_S = 0.3
+"""Sidekiq's proxy is killed this long after the start of a fault, before a new leader serves."""
 CATCH_UP_S = 300
 BURST_S = 10
 BURST_FACTOR = 5
@@ -241,6 +249,13 @@ async def check_bursts(server: str, writers: Writers) -> list[str]:
     return failures
 
 
+def check_messages(messages: NumberedMessages) -> list[str]:
+    """Returns the failures."""
+    outcome = messages.finish()
+    print(f"{outcome.acknowledged} messages were acknowledged")
+    return [f"{library}: {harm}" for library, harm in outcome.harm.items() if any(harm)]
+
+
 async def catches_up(cluster: Supervisor, started_s: float) -> bool:
     """Returns whether the restarted node becomes current in time."""
     left_s = started_s + CATCH_UP_S - time.perf_counter()
@@ -284,8 +299,9 @@ async def run_rounds(
     cluster: Supervisor,
     proxy: Proxy,
     load: MixedLoad,
-    queue: SteadyQueue,
     *,
+    bullmq: SteadyQueue,
+    sidekiq: SteadyQueue,
     writers: Writers,
     count_lost_locks: CountAllLost,
     options: argparse.Namespace,
@@ -299,7 +315,8 @@ async def run_rounds(
         # A leader with a long backlog would stop all clients. This wait also delays the next kill.
         is_behind = leader == RESTARTED and restarts and not await restarts[-1]
         began_s, before, samples = time.perf_counter(), load.commands, []
-        fail(queue)
+        fail(bullmq)
+        asyncio.get_running_loop().call_later(PROXY_KILL_S, sidekiq.kill_proxy)
         try:
             await inflict(cluster, fault, NodeId(node))
             if fault == "kill":
@@ -360,8 +377,12 @@ async def run(directory: Path, options: argparse.Namespace) -> list[str]:
         stack.callback(proxy.stop)
         await asyncio.to_thread(proxy.start)  # this loop carries the links between the nodes
         load = await asyncio.to_thread(MixedLoad, cluster.servers, proxy.servers[0])
-        queue = SteadyQueue(directory / "queue", cluster.servers)
-        stack.callback(queue.close)
+        bullmq = SteadyQueue(directory / "bullmq", cluster.servers, programs.bullmq("proxy"))
+        stack.callback(bullmq.close)
+        sidekiq = SteadyQueue(directory / "sidekiq", cluster.servers, programs.sidekiq("proxy"))
+        stack.callback(sidekiq.close)
+        messages = await asyncio.to_thread(NumberedMessages, directory, ("proxy", *proxy.servers))
+        stack.callback(messages.close)
         writers = Writers(
             proxy.servers[0], script_writes=SCRIPT_WRITES, keys=100, first_key=options.keys
         )
@@ -369,12 +390,21 @@ async def run(directory: Path, options: argparse.Namespace) -> list[str]:
         async with locks as lost, asyncio.TaskGroup() as tasks:
             loading = tasks.create_task(load.run())
             failures = await run_rounds(
-                cluster, proxy, load, queue, writers=writers, count_lost_locks=lost, options=options
+                cluster,
+                proxy,
+                load,
+                bullmq=bullmq,
+                sidekiq=sidekiq,
+                writers=writers,
+                count_lost_locks=lost,
+                options=options,
             )
             loading.cancel()
         print(f"failures so far: {'; '.join(failures) or 'none'}")
         print("waiting for the last jobs, and reading the stored keys")
-        failures += await asyncio.to_thread(queue.finish)
+        failures += await asyncio.to_thread(check_messages, messages)
+        for queue in (bullmq, sidekiq):
+            failures += await asyncio.to_thread(queue.finish)
         # Node 3 is read because it was killed, and so has to restore the data from its disk.
         await wait_until_caught_up(cluster, follower=RESTARTED, leader=NodeId(1))
         if changed := await asyncio.to_thread(count_changed_keys, cluster.servers[2], options.keys):
@@ -394,8 +424,8 @@ def main() -> None:
         parser.error(f"--rounds is a multiple of {4 * len(FAULTS)}: all quarters need equal faults")
     if options.rest and options.keys > MAX_KEYS_AT_REST:
         parser.error(f"--rest takes too long with many keys: use --keys {MAX_KEYS_AT_REST} or less")
-    if not INSTALLED.exists():
-        sys.exit("BullMQ is not installed: run `make build/jobs/.installed`")
+    if not programs.INSTALLED.exists() or not programs.has_sidekiq():
+        sys.exit("BullMQ or Sidekiq is not installed: run `make install-test-programs`")
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # for the bursts
     sys.stdout.reconfigure(line_buffering=True)

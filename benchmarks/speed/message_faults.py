@@ -19,18 +19,15 @@ count of Quorate is not zero. A run takes three to four minutes, and the logs st
 
 import argparse
 import contextlib
-import itertools
-import os
 import shutil
-import subprocess
 import sys
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import NamedTuple
 
-from benchmarks.harness.jobs.programs import PYTHON, ROOT, SEARCH_PATHS, exit_if_impossible
-from benchmarks.harness.jobs.servers import PROXY, QuorateServers, RedisServers, Servers, wait_for
+from benchmarks.harness.jobs.programs import exit_if_impossible
+from benchmarks.harness.jobs.servers import PROXY, QuorateServers, RedisServers, Servers
+from benchmarks.harness.messages.numbered import SUBSCRIBERS, Harm, NumberedMessages, Outcome
 from benchmarks.harness.networks.hosts import Host, Network
 from benchmarks.harness.tables import format_table
 from benchmarks.harness.turns import OUTPUT, report
@@ -38,51 +35,11 @@ from benchmarks.harness.versions import program_of
 
 from quorate.cli.up.cluster import QUORATE
 
-_REDIS_PY = (*PYTHON, "benchmarks.harness.messages.redis_py")
-_NODE = ("node", ROOT / "benchmarks/harness/messages/subscriber.js")
-SUBSCRIBERS = {
-    "redis-py": (*_REDIS_PY, "subscribe"),
-    "ioredis": (*_NODE, "ioredis"),
-    "node-redis": (*_NODE, "node-redis"),
-}
 SYSTEMS = {"quorate": QuorateServers, "redis": RedisServers}
 FAULT_S = 6.0
 OUTAGE_S = 10.0
 MESSAGES_BEFORE = 1_000
 MESSAGES_AFTER = 4_000
-LATE_S = 5.0
-"""How long a subscriber may take for the last message."""
-
-
-class Harm(NamedTuple):
-    """What one subscriber has suffered."""
-
-    lost: int
-    repeated: int
-    reordered: int
-    disconnects: int
-
-
-class Outcome(NamedTuple):
-    acknowledged: int
-    harm: dict[str, Harm]
-
-
-def count_harm(acknowledged: Sequence[str], lines: Sequence[str]) -> Harm:
-    """Compares the publisher's output with a subscriber's.
-
-    A `PUBLISH` that failed may take effect at any time or never, so it can only be repeated.
-    """
-    received = [int(line) for line in lines if line.isdigit()]
-    expected = set(map(int, acknowledged))
-    arrivals = [number for number in dict.fromkeys(received) if number in expected]
-    highest = itertools.accumulate(arrivals, max)
-    return Harm(
-        lost=len(expected) - len(arrivals),
-        repeated=len(received) - len(set(received)),
-        reordered=sum(number < most for number, most in zip(arrivals, highest, strict=True)),
-        disconnects=lines.count("disconnected"),
-    )
 
 
 def subscribers_host(servers: Servers) -> Host:
@@ -117,43 +74,14 @@ def restart(servers: Servers) -> None:
 FAULTS = {"kill": kill, "freeze": freeze, "outage": cause_outage, "restart": restart}
 
 
-class Client:
-    """A process on the application's host, which prints to a file."""
-
-    def __init__(self, name: str, command: Sequence[object], servers: Servers) -> None:
-        host = servers.application_host
-        is_proxied = isinstance(servers, QuorateServers)
-        target = ("proxy", PROXY) if is_proxied else ("Sentinel", *servers.sentinels)
-        self._path = host.directory / f"{name}.out"
-        with self._path.open("wb") as output, self._path.with_suffix(".log").open("wb") as log:
-            pipes = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": log}
-            self.process = host.start(*command, *target, env=os.environ | SEARCH_PATHS, **pipes)
-
-    def lines(self) -> list[str]:
-        """Returns the complete lines so far."""
-        return self._path.read_text().split("\n")[:-1]
-
-
 def run_trial(servers: Servers, fault: Callable[[Servers], None]) -> Outcome:
-    subscribers = {name: Client(name, command, servers) for name, command in SUBSCRIBERS.items()}
-    wait_for(lambda: all(each.lines() for each in subscribers.values()), "the subscriptions")
-    publisher = Client("publisher", (*_REDIS_PY, "publish"), servers)
-    wait_for(lambda: len(publisher.lines()) >= MESSAGES_BEFORE, "the first messages")
-    fault(servers)
-    goal = len(publisher.lines()) + MESSAGES_AFTER
-    wait_for(lambda: len(publisher.lines()) >= goal, "the messages after the fault")
-    publisher.process.kill()
-    publisher.process.wait()
-    acknowledged, deadline_s = publisher.lines(), time.perf_counter() + LATE_S
-    wait_for(
-        lambda: (
-            time.perf_counter() > deadline_s
-            or all(acknowledged[-1] in each.lines() for each in subscribers.values())
-        ),
-        "the last message",
-    )
-    harm = {name: count_harm(acknowledged, each.lines()) for name, each in subscribers.items()}
-    return Outcome(len(acknowledged), harm)
+    host, is_proxied = servers.application_host, isinstance(servers, QuorateServers)
+    target = ("proxy", PROXY) if is_proxied else ("Sentinel", *servers.sentinels)
+    with contextlib.closing(NumberedMessages(host.directory, target, host.start)) as messages:
+        messages.wait_for_more(MESSAGES_BEFORE)
+        fault(servers)
+        messages.wait_for_more(MESSAGES_AFTER)
+        return messages.finish()
 
 
 def measure(system: str, fault: str, arguments: argparse.Namespace) -> Outcome:

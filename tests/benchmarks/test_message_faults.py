@@ -1,5 +1,5 @@
 import pytest
-from benchmarks.speed.message_faults import Harm, count_harm
+from benchmarks.harness.messages.numbered import Harm, count_harm
 
 
 @pytest.mark.parametrize(

@@ -140,7 +140,7 @@ class Machines:
     def __init__(self, directory, program=STEADY_QUORATE, serve_options=()):
         self.program = program
         self.serve_options = serve_options
-        self._directory = directory
+        self.directory = directory
         self.all = []
 
     def __enter__(self):
@@ -155,7 +155,7 @@ class Machines:
 
     def new(self, node):
         """Adds a machine on which nothing runs yet."""
-        directory = self._directory / f"machine-{len(self.all)}"
+        directory = self.directory / f"machine-{len(self.all)}"
         machine = Machine(node, directory, self.program, self.serve_options)
         self.all.append(machine)
         return machine

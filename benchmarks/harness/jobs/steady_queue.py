@@ -1,14 +1,14 @@
-"""A BullMQ queue with a steady stream of jobs, whose workers and proxy can be made to fail."""
+"""A queue with a steady stream of jobs, whose workers and proxy can be made to fail."""
 
 import contextlib
-import os
+import itertools
 import subprocess
 import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from benchmarks.harness.jobs import programs
-from benchmarks.harness.jobs.ledger import PATH_VARIABLE, Ledger, now_s
+from benchmarks.harness.jobs.ledger import Ledger, now_s
+from benchmarks.harness.jobs.programs import Program
 
 from quorate.cli.up.cluster import QUORATE
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
@@ -20,12 +20,12 @@ _DRAIN_S = 60
 
 
 class SteadyQueue:
-    """A producer and two workers, which share a proxy. Their logs go to the directory."""
+    """A producer and its workers, which share a proxy. Their logs go to the directory."""
 
-    def __init__(self, directory: Path, nodes: Sequence[str]) -> None:
+    def __init__(self, directory: Path, nodes: Sequence[str], program: Program) -> None:
         directory.mkdir()
         self._directory = directory
-        self._program = programs.bullmq("proxy")
+        self._program = program
         self._ledger = Ledger(directory / "ledger")
         self._jobs = range(JOBS_PER_S * _MAX_S)
         address = f"{LOOPBACK}:{free_ports(1)[0]}"
@@ -35,13 +35,9 @@ class SteadyQueue:
             f"--servers={','.join(nodes)}",
             f"--listen={address}",
         )
-        self._environment = os.environ | {
-            **programs.SEARCH_PATHS,
-            "JOBS_SERVERS": address,
-            "JOBS_CLIENT": "proxy",
-            "JOBS_DURATION_S": str(JOB_S),
-            PATH_VARIABLE: str(self._ledger.path),
-        }
+        self._environment = program.environment(address, self._ledger, job_s=JOB_S)
+        self._environment["RUNTIME_DIRECTORY"] = str(directory)  # for the proxies' journals
+        self._worker_numbers = itertools.count()
         self._processes = contextlib.ExitStack()
         self._proxy = self._start("proxy", *self._proxy_command)
         self._workers = [self._start_worker() for _ in range(self._program.workers)]
@@ -78,19 +74,22 @@ class SteadyQueue:
             ledger.read()
         jobs = range(max(accepted, default=0) + 1)
         print(
-            f"{len(accepted)} jobs, {ledger.rerun(jobs)} rerun after a kill; "
+            f"{self._program.name}: {len(accepted)} jobs, {ledger.rerun(jobs)} rerun after a kill; "
             f"duplicates: {dict(ledger.repeated(jobs))}"
         )
         failures = [f"{' '.join(process.args)} has exited" for process in exited]
         if missing or not accepted:
             failures.append(f"{len(missing)} of {len(accepted)} accepted jobs have not run")
+        if len(journals := list(self._directory.glob("*/*.journal"))) > 1:
+            failures.append(f"{len(journals) - 1} journals of killed proxies are left")
         return failures
 
     def close(self) -> None:
         self._processes.close()
 
     def _start_worker(self) -> subprocess.Popen[bytes]:
-        return self._start("worker", *self._program.worker)
+        number = next(self._worker_numbers)
+        return self._start("worker", *(word.format(number=number) for word in self._program.worker))
 
     def _start(self, name: str, *command: object) -> subprocess.Popen[bytes]:
         with (self._directory / f"{name}.log").open("ab") as log:

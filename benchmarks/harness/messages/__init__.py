@@ -1,1 +1,1 @@
-"""The publisher and the subscribers of `benchmarks.speed.message_faults`."""
+"""A publisher and its subscribers, for the runs that check messages under faults."""
