@@ -88,6 +88,15 @@ def test_task_that_has_stored_its_result_keeps_it(fleet, store):
     assert (result.get(HANG_S), fleet.starts()) == ("stored", {"finished": 1})
 
 
+def test_lost_task_is_not_reported_as_expired(fleet, store):
+    """`REVOKED` would tell the caller that the task has never started."""
+    result = fleet.app.send_task("work", ["expired"], expires=-1)
+    store.lmove("celery", "celery\x06\x16-lost")  # as after its worker's death
+    fleet.start_worker(**EARLY)
+    assert isinstance(result.get(HANG_S, propagate=False), WorkerLostError)
+    assert not fleet.starts()
+
+
 def test_task_that_is_cut_short_fails(fleet):
     cancelled, stopped = fleet.app.send_task("end", ["cancel"]), fleet.app.send_task("block", ["a"])
     worker = fleet.start_worker("--pool=threads", "--concurrency=1", **EARLY)

@@ -119,6 +119,10 @@ def _call(request: Any, handler: Callable[..., object], *arguments: Any) -> bool
 
 def _revoked(request: Any) -> Any:
     """Replaces `Request.revoked`. Celery skips the task if the result is true."""
+    deliveries = _deliveries_of(request)
+    is_lost = deliveries and request.message.delivery_tag in deliveries.lost_tags
+    if is_lost and request.id not in worker_state.revoked:
+        return False  # it has started, so it fails as lost even if it has expired since then
     try:
         return _celery_revoked(request)
     except Exception:  # noqa: BLE001 - it writes to the result backend
