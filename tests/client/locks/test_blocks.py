@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from tests.support.eventually import eventually
 
-from quorate import AsyncClerk, Clerk, LockLostError
+from quorate import AsyncClerk, Clerk, LockLostError, LockTimeoutError
 
 pytestmark = pytest.mark.processes
 
@@ -169,3 +169,18 @@ async def test_exit_stack_frees_its_own_slot_in_another_task(one_node, key):
         async with slots as second:
             await stack.aclose()
             assert (first.is_held, second.is_held) == (False, True)
+
+
+@pytest.mark.long
+def test_thread_waits_for_a_lock_that_a_finished_generator_has_acquired(clerk, key, threads):
+    """The second generator's frame had the first one's address, so it counted as the holder."""
+    lock = clerk.lock(key, ttl=HOUR, timeout=0)
+
+    def acquire_all():
+        return tuple(each.acquire() for each in [lock])
+
+    for _ in range(20):
+        (held,) = threads(0, acquire_all)
+        with pytest.raises(LockTimeoutError):
+            threads(1, acquire_all)
+        held.release()

@@ -120,8 +120,10 @@ class _BaseLock[Held: BaseHeldLock, Keeper: KeeperThread | AsyncKeeper]:
     def _begin(self, kind: Callable[..., Held], caller: _Owner, limit: float | None) -> Held:
         if self._is_cancelled:
             raise cancelled_error(self._terms)
+        # The scope alone proves nothing, because a finished generator's key may be used again.
         owners = (owner for held, owner in self._attempts.copy().items() if not held._is_inherited)
-        if limit is None and self._terms.limit == 1 and any(own.scope in caller for own in owners):
+        is_nested = any(own.runner is caller.runner and own.scope in caller for own in owners)
+        if limit is None and self._terms.limit == 1 and is_nested:
             raise RuntimeError(
                 f"{self._terms} was acquired through this object and is not released yet; it is "
                 "not reentrant"
