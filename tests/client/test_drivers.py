@@ -215,6 +215,30 @@ def test_interrupt_at_any_point_of_a_turn_ends_the_calls_of_others(one_node, key
         assert list(itertools.takewhile(is_interrupted_after, itertools.count()))
 
 
+INTERRUPTED_CREATION = """
+import sys, quorate
+
+def interrupt(frame, event, function):
+    is_ours = frame.f_globals["__name__"].startswith("quorate")
+    if is_ours and event == "c_return" and function.__name__ == "__enter__":
+        raise KeyboardInterrupt
+
+quorate.Redis(sys.argv[1])
+try:
+    sys.setprofile(interrupt)
+    quorate.Redis(sys.argv[1])
+except KeyboardInterrupt:
+    print(quorate.Redis(sys.argv[1]).ping())
+"""
+
+
+@pytest.mark.long
+def test_client_can_be_created_after_an_interrupted_creation(one_node):
+    """Ctrl-C right after `with` had acquired a mutex left it held, and the next client hung."""
+    result = python(INTERRUPTED_CREATION, one_node.servers[0])
+    assert (result.stdout, result.stderr) == ("True\n", "")
+
+
 async def test_handles_return_real_coroutines(one_node, key):
     """anyio cannot cancel a task whose coroutine is compiled."""
     async with quorate.AsyncClerk(one_node.servers) as clerk:

@@ -10,7 +10,8 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from tests.support.eventually import eventually
+from tests.support.eventually import HANG_S, eventually
+from tests.support.interrupts import interrupted_runs
 
 from quorate import AsyncClerk, Clerk, LockLostError, LockTimeoutError
 
@@ -184,3 +185,21 @@ def test_thread_waits_for_a_lock_that_a_finished_generator_has_acquired(clerk, k
         with pytest.raises(LockTimeoutError):
             threads(1, acquire_all)
         held.release()
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+def test_interrupt_at_either_end_of_a_block_frees_the_lock(clerk, key):
+    """Ctrl-C left a lease that was renewed for ever, or a mutex for which other threads waited."""
+    lock = clerk.lock(key, ttl=HOUR)
+
+    def use():
+        with lock:
+            pass
+
+    use()
+    for _ in interrupted_runs(use):
+        other = threading.Thread(target=use, daemon=True)
+        other.start()
+        other.join(HANG_S)
+        assert not other.is_alive()

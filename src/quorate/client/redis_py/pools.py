@@ -35,7 +35,7 @@ _UNSUPPORTED = (
     "quorate.Redis does not support Unix sockets, Sentinel or client-side caching: "
     "give it the addresses of nodes, as in host='db1:7001,db2:7001'"
 )
-_lock = threading.Lock()
+_lock = threading.RLock()  # Ctrl-C can leave it held, which must not block the same thread
 
 
 class OncePool:

@@ -143,6 +143,7 @@ class _BaseLock[Held: BaseHeldLock, Keeper: KeeperThread | AsyncKeeper]:
     def _leave(self, held: Held) -> None:
         self._keeper.release(held._contender)
         self._forget(held)
+        self._entered.pop(held, None)
 
     def _to_release(self, caller: _Owner) -> Held:
         """Returns the caller's held lock, or else the oldest. Those of blocks are chosen last."""
@@ -223,7 +224,12 @@ class Lock(_BaseLock[HeldLock, KeeperThread]):
         self._to_release(_thread()).release()
 
     def __enter__(self) -> HeldLock:
-        return self._start_block(self.acquire(), _thread(), sys._getframe().f_back)
+        held = self.acquire()
+        try:
+            return self._start_block(held, _thread(), sys._getframe().f_back)
+        except BaseException:  # Ctrl-C; no `__exit__` follows
+            self._leave(held)
+            raise
 
     def __exit__(
         self,
@@ -233,8 +239,13 @@ class Lock(_BaseLock[HeldLock, KeeperThread]):
         *,
         block: _Block | None = None,
     ) -> None:
-        with _noting_failed_release(body_error):
-            self._end_block(block, _thread()).release()
+        try:
+            with _noting_failed_release(body_error):
+                self._end_block(block, _thread()).release()
+        except BaseException:  # Ctrl-C may have come before the release
+            if block and block.held:
+                self._leave(block.held)
+            raise
 
     if not TYPE_CHECKING:
         __exit__ = _ExitPerBlock(__exit__)

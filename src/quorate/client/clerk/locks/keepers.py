@@ -73,11 +73,11 @@ class KeeperThread:
         self._is_closed = False
 
     def acquire(self, contender: Contender, timeout_us: int | None, listener: _Listener) -> None:
-        process = os.getpid()
-        with self._start_locks.setdefault(process, threading.RLock()):
-            if process not in self._running and not self._is_closed:
-                self._running[process] = running = _RunningKeeper(*self._arguments)
-                weakref.finalize(self, running.post, _KeeperCore.leave_all)
+        if (process := os.getpid()) not in self._running:  # Ctrl-C can leave a mutex held
+            with self._start_locks.setdefault(process, threading.RLock()):
+                if process not in self._running and not self._is_closed:
+                    self._running[process] = running = _RunningKeeper(*self._arguments)
+                    weakref.finalize(self, running.post, _KeeperCore.leave_all)
         self._post(lambda core, now: core.acquire(contender, timeout_us, listener, now))
         if self._is_closed or self._running[process].is_closing:  # the post may have come too late
             self._post(_KeeperCore.leave_all)
