@@ -1,6 +1,7 @@
 """The socket of a proxy's client, on the event loop that production has."""
 
 import asyncio
+import select
 import socket
 from types import SimpleNamespace
 
@@ -26,5 +27,28 @@ def test_reply_to_a_client_that_has_left_does_not_count_as_sent(size):
         assert own.unsent_bytes() == size
         await lost.wait()
         assert own.unsent_bytes() == size
+
+    uvloop.run(test())
+
+
+@pytest.mark.interpreted
+def test_socket_is_closed_if_a_reply_has_crossed_the_end_of_input():
+    """The core closes no socket that it was told is disconnected, so the descriptor leaked."""
+
+    async def test():
+        lost = asyncio.Event()
+        client = SimpleNamespace(disconnected=lost.set, input_ended=int, advance=int)
+        own = ProxySocket(SimpleNamespace(accept=lambda *_: client), bool)
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            theirs = socket.create_connection(listener.getsockname())
+            ours, _ = listener.accept()
+        transport, _ = await asyncio.get_running_loop().connect_accepted_socket(lambda: own, ours)
+        theirs.close()
+        own.send_now(b"+OK\r\n")
+        reset = select.poll()
+        reset.register(transport.get_extra_info("socket"), select.POLLERR)
+        reset.poll()
+        await lost.wait()
+        assert transport.is_closing()
 
     uvloop.run(test())

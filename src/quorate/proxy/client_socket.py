@@ -59,6 +59,7 @@ class ProxySocket(asyncio.Protocol):
         own = self._transport.get_extra_info("socket")
         if own.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):  # a reply has met a closed socket
             self._client.disconnected()
+            self.abort()
         else:
             self._client.input_ended()
         if self._is_finished:
