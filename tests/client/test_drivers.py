@@ -25,7 +25,9 @@ from quorate.client.connection.access import Access
 from quorate.client.core.clerk.core import ClerkCore
 from quorate.client.core.clerk.operations import get
 from quorate.client.core.engine.interface import DriverCall
+from quorate.client.core.pipelines.subscriber import SubscriberCore
 from quorate.client.drivers.blocking import BlockingDriver
+from quorate.client.drivers.subscribers import SubscriberThread
 
 pytestmark = pytest.mark.processes
 
@@ -237,6 +239,34 @@ def test_client_can_be_created_after_an_interrupted_creation(one_node):
     """Ctrl-C right after `with` had acquired a mutex left it held, and the next client hung."""
     result = python(INTERRUPTED_CREATION, one_node.servers[0])
     assert (result.stdout, result.stderr) == ("True\n", "")
+
+
+@pytest.mark.long
+def test_interrupted_wait_for_a_message_leaves_the_subscriber_unlocked(one_node, key):
+    """The lock stayed held for as long as the exception lived, which stopped the subscription."""
+    route, dialer = route_to(tuple(one_node.servers), Access(), quorate.ClerkSettings())
+    core = SubscriberCore(route, random.Random(0), None)
+    subscriber = SubscriberThread(core, dialer, route.cluster)
+
+    def is_interrupted_after(events):
+        count = itertools.count()
+
+        def interrupt(_frame, event, _argument):
+            if event in {"call", "c_return"} and next(count) == events:
+                raise KeyboardInterrupt
+
+        try:
+            sys.setprofile(interrupt)
+            subscriber.wait(None)
+            sys.setprofile(None)
+        except KeyboardInterrupt:
+            assert other.submit(subscriber.wait, None).result(HANG_S)
+            return True
+        return False
+
+    with ThreadPoolExecutor(1) as other, contextlib.closing(subscriber):
+        subscriber.submit([b"SUBSCRIBE", key.encode()])  # its confirmation stays unread
+        assert list(itertools.takewhile(is_interrupted_after, itertools.count()))
 
 
 async def test_handles_return_real_coroutines(one_node, key):

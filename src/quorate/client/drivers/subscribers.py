@@ -8,7 +8,7 @@ import contextlib
 import os
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from quorate.client.core.engine.route import KnownCluster
@@ -99,21 +99,15 @@ class SubscriberThread:
 
     def wait(self, timeout_s: float | None) -> bool:
         """Waits up to the timeout for an item to `take`; returns whether there is one."""
-        if self.is_closed:
-            return False
-        with self._locked():
-            return self._await_item(timeout_s)
+        return not self.is_closed and bool(self._when_unread(lambda: True, timeout_s))
 
-    def _await_item(self, timeout_s: float | None) -> bool:
-        self._changed.wait_for(lambda: self._core.has_unread or self._is_closed, timeout_s)
-        return self._core.has_unread and not self._is_closed
-
-    @contextlib.contextmanager
-    def _locked(self) -> Iterator[None]:
+    def _when_unread(self, action: Callable[[], Any], timeout_s: float | None) -> Any:
+        """Runs an action under the lock once there is an item; returns None if none arrives."""
         try:
             with self._driver.lock:
-                yield
-        except BaseException:
+                self._changed.wait_for(lambda: self._core.has_unread or self._is_closed, timeout_s)
+                return action() if self._core.has_unread and not self._is_closed else None
+        except BaseException:  # such as Ctrl-C, which could also interrupt a context manager
             self._driver.release_lock()
             raise
 
@@ -121,8 +115,7 @@ class SubscriberThread:
         """Returns the next item from `SubscriberCore.take`; None on timeout or once closed."""
         if self.is_closed:
             return None
-        with self._locked():
-            item = self._core.take() if self._await_item(timeout_s) else None
+        item = self._when_unread(self._core.take, timeout_s)
         # redis-py registers a channel's handler only after `submit` has returned.
         for request, submission in self._awaited.copy().items():
             if request.is_done:
