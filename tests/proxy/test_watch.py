@@ -1,8 +1,9 @@
 """What the proxy tells its operator: its decisions, outages and rejections."""
 
-from tests.proxy.rig import Rig
+import pytest
+from tests.proxy.rig import Direct, Rig
 
-from quorate.proxy.core.watch import CHECK_PERIOD_US
+from quorate.proxy.core.watch import CHECK_PERIOD_US, STALL_US
 from quorate.wire.resp_client import encode_command
 from quorate.wire.resp_limits import MIB
 
@@ -63,6 +64,38 @@ def test_waiting_for_a_job_and_idling_are_no_outage():
     client.begin("GET k")
     rig.proxy.watch.check()
     assert rig.metric("outages_total") == rig.metric("oldest_wait_seconds") == 0
+
+
+def test_job_that_ends_a_long_wait_is_no_outage():
+    """The take counted as having waited since its blocking command began."""
+    rig, push = Rig(), encode_command("RPUSH", "jobs", "a")
+    worker = rig.connect()
+    worker.begin("BLPOP jobs 0")
+    watch(rig, 5)
+    rig.until(lambda: rig.scheduler.now - rig.route.cluster.outages.served_at > STALL_US)
+    Direct(rig, push)
+    while not worker.unsent_bytes():
+        rig.run(0.000_05)
+        rig.proxy.watch.check()
+        assert rig.metric("outages_total") == 0
+        assert rig.metric("oldest_wait_seconds") < 0.1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("timeout_s", [0, 1])
+def test_lost_majority_is_reported_although_only_blocking_commands_wait(timeout_s):
+    rig = Rig(3)
+    worker = rig.connect("ioredis 5.6.1")
+    worker.begin("; ".join([f"BLPOP jobs {timeout_s}"] * 10))
+    watch(rig, 1)
+    for server in [each for each in rig.cluster.up if each is not rig.leader]:
+        server.kill(power=False)
+    watch(rig, 12)
+    assert rig.metric("outages_total") == 1
+    assert rig.metric("outage_seconds") > 5
+    rig.restart()
+    watch(rig, 5)
+    assert rig.route.cluster.outages.notices[-1].startswith("a Quorate node serves again")
 
 
 def test_rejections_are_counted_by_reason_and_spare_other_commands():

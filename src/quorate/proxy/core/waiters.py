@@ -66,6 +66,7 @@ class Waiters:
         self._links = links
         self._queue = WaitQueue()
         self._probe: tuple[DrivenLink, DriverCall] | None = None
+        self._probed_at = 0
         self._connecting: dict[LinkRequest, DrivenLink] = {}
         self._short_slices: Counter[str] = Counter()  # by node
         self._long_slices: dict[ClientExecution, _LongSlice] = {}
@@ -103,10 +104,16 @@ class Waiters:
                 self._links.new_link(profile),
                 LinkRequest([[b"DBSIZE"]], Repeat.FREELY, profile),
             )
-            deadline = self._host.now() + PROBE_TIMEOUT_US
+            self._probed_at = self._host.now()
+            deadline = self._probed_at + PROBE_TIMEOUT_US
             call = DriverCall(request, deadline, partial(self._probe_ended, link, profile))
             self._probe = link, call
             link.submit(call)
+
+    @property
+    def probe_wait_us(self) -> int:
+        """How long the probe has waited for the cluster; 0 if there is none."""
+        return 0 if self._probe is None else self._host.now() - self._probed_at
 
     def close(self) -> None:
         if self._probe is not None:

@@ -13,11 +13,11 @@ SUMMARY_PERIOD_US = 10_000_000
 
 
 def oldest_wait_us(clients: ProxyClients) -> int:
-    """Returns how long the oldest command has waited for the cluster, unless it blocks."""
+    """Returns how long the oldest command has waited for the cluster, not for an element."""
     now = clients.host.now()
     return max(
         (
-            now - each.pipeline.waiting_since
+            now - max(each.pipeline.waiting_since, each.links.sender.now)
             for each in clients.by_id.values()
             if each.execution.request is not None and not each.execution.is_blocked
         ),
@@ -36,7 +36,8 @@ class ProxyWatch:
     def check(self) -> None:
         now, rejections = self._clients.host.now(), self._clients.counters.rejections
         if (served_at := self._outages.served_at) < self._checked_at:
-            since = max(now - oldest_wait_us(self._clients), served_at)
+            waited_us = max(oldest_wait_us(self._clients), self._clients.waiters.probe_wait_us)
+            since = max(now - waited_us, served_at)
             has_failed = rejections["outage"] > self._timeouts  # some libraries wait only briefly
             if has_failed or now - since >= STALL_US:
                 self._outages.note_stall(min(since, self._checked_at), now)
