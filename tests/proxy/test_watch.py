@@ -98,6 +98,14 @@ def test_lost_majority_is_reported_although_only_blocking_commands_wait(timeout_
     assert rig.route.cluster.outages.notices[-1].startswith("a Quorate node serves again")
 
 
+def test_error_of_a_script_may_be_binary():
+    """Counting such an error raised an exception, so the client got no reply."""
+    client, error = Rig().connect(), b"\xff exceeds maximum price"
+    client.write(encode_command("EVAL", "return redis.error_reply(ARGV[1])", "0", error))
+    client.rig.until(client.unsent_bytes)
+    assert client.take() == b"-%b\r\n" % error
+
+
 def test_rejections_are_counted_by_reason_and_spare_other_commands():
     rig = Rig()
     client, large = rig.connect(), encode_command("SET", bytes(MIB), "v")

@@ -25,11 +25,11 @@ class ProxyCounters:
     def count_error(self, reply: bytes, reason: str, times: int = 1) -> None:
         if not times:
             return
-        if (code := reply[1:].partition(b" ")[0].decode()) in self.errors:
+        self.last_rejection = reply[1:_SHOWN_BYTES].decode(errors="replace").strip()
+        if (code := self.last_rejection.partition(" ")[0]) in self.errors:
             self.errors[code] += times
         is_overload = reply in {WRITE_OVERLOADED, READ_OVERLOADED}
         self.rejections["overload" if is_overload else reason] += times
-        self.last_rejection = reply[1:_SHOWN_BYTES].decode(errors="replace").strip()
 
     def count_replies(self, replies: list[bytes]) -> None:
         """Also counts the errors of a node's or the proxy's limits on sizes."""
