@@ -103,3 +103,16 @@ def test_watch_still_sees_a_change_before_a_flush(command):
     server.write("HSET", HOLDERS, "bob:1", 8)
     server.write(*command)
     assert server.transact(watched=watched) != []
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_position_that_was_changed_in_place_advances_on_every_node(command):
+    """Only a node that had restored the position from a snapshot advanced it."""
+    server, stream, key = Server(), "quorate:feed:c", "quorate:consumer:a:c:"
+    server.write("QUORATE.FEED", "ADD", stream, "c:", 100)
+    server.write("APPEND", key, server.read("QUORATE.FEED", "POSITION", stream)[0])
+    server.write("SET", "c:a", 1)
+    end = server.read("QUORATE.FEED", "POSITION", stream)[0]
+    for each in (server.restart(), server):
+        each.write(*command)
+        assert each.read("GET", key) == end

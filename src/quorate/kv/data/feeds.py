@@ -35,6 +35,7 @@ from quorate.kv.data.tokens import Tokens
 from quorate.kv.data.types.collection import Collection, total_length
 from quorate.kv.data.types.packed import Packed
 from quorate.kv.data.types.streams.stream import Stream, Trimming
+from quorate.kv.data.values import String, copy_string
 from quorate.kv.work import COPIED_PER_STEP
 from quorate.protocol.stream_ids import format_id, make_id, next_id, previous_id, split_id
 from quorate.slices import pause_point
@@ -44,6 +45,8 @@ ALL_DATABASES: Final = -1
 APPEND_STEPS: Final = 80
 """The work charged for adding an entry to a stream and trimming the oldest one."""
 _SEARCH_STEPS: Final = 4
+_EPOCH_BYTES: Final = 21
+"""The longest epoch in a position, with the dash after it."""
 _UNREPORTED: Final = frozenset([b"new", b"xgroup-createconsumer"])
 """Events that feeds omit: another event always follows `new`, and consumers change no data."""
 
@@ -131,7 +134,8 @@ class FeedStreams:
         by_epoch, database = {end.partition(b"-")[0]: end for end in ends}, self._databases[0]
         for key in [key for key in database.lasting if key.startswith(CONSUMER_PREFIX)]:
             position = database.get(key)
-            if type(position) is bytes and (end := by_epoch.get(position.partition(b"-")[0])):
+            head = copy_string(position, 0, _EPOCH_BYTES) if isinstance(position, String) else b""
+            if end := by_epoch.get(head.partition(b"-")[0]):
                 database.set(key, end)
             pause_point()
 
