@@ -116,10 +116,7 @@ def _run(
     *,
     is_read_only: bool,
 ) -> Reply:
-    sandbox, source = (
-        context.sandbox(),
-        script.source,
-    )
+    sandbox, source = context.sandbox(), script.source
     return ScriptHost(context, script.flags, is_read_only=is_read_only).run(
         lambda host: sandbox.run_script(source, sha, keys, arguments, host), cost, sha, source, keys
     )
