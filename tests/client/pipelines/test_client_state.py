@@ -15,13 +15,16 @@ from quorate.wire.announcement import Levels
 
 
 def random_faults(cluster, rng):
-    sent = []
+    """Only a lost attempt can arrive late. After a rejection, a client may renumber its writes."""
+    lost = []
 
     def fault(commands):
-        sent.append(commands[0])
-        if rng.random() < 0.3:  # a copy that was delayed
-            rng.choice(cluster.up).connect().send(*rng.choice(sent[-6:]))
-        if rng.random() < 0.75:
+        fails = rng.random() < 0.25
+        if is_lost := fails and rng.random() < 0.5:
+            lost.append(commands[0])
+        if lost and rng.random() < (0.6 if is_lost else 0.3):  # a copy that was delayed
+            rng.choice(cluster.up).connect().send(*rng.choice(lost[-2:]))
+        if not fails:
             return False
         for _ in range(rng.randrange(7)):  # the request gets a part of its way
             cluster.collect()
@@ -34,7 +37,7 @@ def random_faults(cluster, rng):
             cluster.crash(rng.choice(cluster.up))
         else:
             cluster.isolate(rng.choice(cluster.up).id)
-        return rng.random() < 0.5
+        return is_lost
 
     return fault
 
