@@ -88,7 +88,8 @@ def flush_beside_locks(log):
             run(log, f"XREVRANGE {FEED} + - COUNT 1")
             (result,) = decode_results(log.steps[-1].results)
             ((position, _),) = decode_reply(*result.outcomes)
-            run(log, ("SET", "quorate:consumer:fed", position), "SET fed:b 1")
+            run(log, ("SET", "quorate:consumer:fed", position), "DEL quorate:consumer:appended")
+            run(log, ("APPEND", "quorate:consumer:appended", position), "SET fed:b 1")
             watched = [Watched(0, b"quorate:locks", len(log.steps), False)]
             log.time_ms += 5
             send(log, call.split())
