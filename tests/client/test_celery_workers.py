@@ -466,7 +466,7 @@ def test_cold_shutdown_does_not_requeue_a_started_task(node, tmp_path, pool):
         worker.send_signal(signal.SIGQUIT)
         worker.wait(HANG_S)
         assert not store.exists("celery")
-        assert store.hlen("unacked") + store.llen("celery\x06\x16lost") == 1
+        assert store.hlen("unacked") + store.llen("celery\x06\x16-lost") == 1
 
 
 @pytest.mark.parametrize("pool", [*soak("gevent"), EVENTLET])
