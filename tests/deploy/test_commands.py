@@ -35,7 +35,7 @@ WHILE_STOPPED = """
 """
 IN_OTHER_TESTS = {"serve", "restore", "cert"}
 NEVER_END = {"proxy", "watch"}
-NEEDS_A_FINDING = {"acknowledge"}
+NEED_A_FINDING = {"acknowledge", "adopt"}
 NOT_FOR_OPERATORS = {"up", "demo", "torture", "lab", "swarm", "check"}
 
 
@@ -105,7 +105,7 @@ def test_kubernetes_restores_through_pipes(new_network):
 def test_every_command_for_operators(new_network):
     serving, stopped = commands_in(WHILE_SERVING), commands_in(WHILE_STOPPED)
     tried = {name for name, *_ in (*serving, *stopped)}
-    left_out = IN_OTHER_TESTS | NEVER_END | NEEDS_A_FINDING | NOT_FOR_OPERATORS
+    left_out = IN_OTHER_TESTS | NEVER_END | NEED_A_FINDING | NOT_FOR_OPERATORS
     assert set(cli.list_commands(click.Context(cli))) == tried | left_out
     machines = deployments.compose(new_network(3).hosts)
     nodes = [machine.start() for machine in machines]
