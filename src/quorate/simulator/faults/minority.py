@@ -26,6 +26,8 @@ _DELAY_US = 20_000
 A slow server may remain the leader. With a longer delay and one entry per message, it would commit
 almost nothing.
 """
+_DELAYS_PER_SESSION = 40
+"""A session must outlast this many delays, or a slow leader would expire it before its use."""
 
 
 class Minority:
@@ -83,7 +85,9 @@ class Minority:
                 for server in self.servers:
                     keep_down(server)
             case "slow":
-                self._cluster.network.slow_down(links, _DELAY_US)
+                ttl_us = self._cluster.settings.node.sessions.ttl_ms * 1000
+                delay_us = min(_DELAY_US, ttl_us // _DELAYS_PER_SESSION)
+                self._cluster.network.slow_down(links, delay_us)
                 for server in self.servers:
                     server.disk.stall(_STALL_US)
             case "partitioned":
