@@ -4,8 +4,8 @@
         [--rate COMMANDS_A_SECOND] [--rest]
 
 The nodes first store `--keys` sessions, and collections of 50 to 600 members. Then a mixed load and
-the queues of BullMQ and Sidekiq run beside that data, and three subscribers receive 1,000 messages
-a second through the proxy. `make install-test-programs` installs the libraries. Without `--rate`,
+the queues of BullMQ and Sidekiq run beside that data, and three subscribers receive a stream of
+messages through the proxy. `make install-test-programs` installs the libraries. Without `--rate`,
 the mixed load runs at half of its measured maximum.
 
 Each round starts with a fault of a node, and a fault of BullMQ's workers or proxy. During the
