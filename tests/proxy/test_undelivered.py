@@ -3,6 +3,7 @@
 import pytest
 from tests.proxy.rig import Rig, crash_before_reply
 
+from quorate.proxy.core.pipeline import MAX_RETURNED_JOBS
 from quorate.wire.resp_client import encode_command
 from quorate.wire.resp_limits import MIB
 
@@ -215,6 +216,58 @@ def test_job_that_sidekiq_returns_in_an_outage_is_stored_afterwards(push, count)
     rig.restart()
     rig.until(lambda: not rig.proxy.has_doubts)
     assert sidekiq.call(count) == [1]
+
+
+@pytest.mark.parametrize("outage_begins", ["before SADD", "before LPUSH"])
+@pytest.mark.long
+def test_due_job_is_stored_if_its_pipeline_arrives_in_pieces(outage_begins):
+    """redis-rb 4 sends each command by itself. The rule saw only `SADD`, so the job was lost."""
+    rig, sidekiq, pop = sidekiq_with_a_scheduled_job()
+    assert sidekiq.call(pop) == [JOB]
+    push = f"LPUSH queue:q '{JOB.decode()}'"
+    if outage_begins == "before LPUSH":
+        assert sidekiq.call("SADD queues q") == [1]
+    rig.crash()
+    rig.run(0.1)
+    if outage_begins == "before SADD":
+        sidekiq.begin("SADD queues q")
+        rig.run(0.1)
+        sidekiq.begin(push)
+        assert sidekiq.replies(2) == ["NOTEXECUTED", "UNKNOWN"]
+    else:
+        assert sidekiq.call(push) == ["UNKNOWN"]
+    sidekiq.begin("SADD queues q")  # a new job is not kept
+    rig.run(0.1)
+    sidekiq.begin(push)
+    assert sidekiq.replies(2) == ["NOTEXECUTED"] * 2
+    rig.restart()
+    rig.until(lambda: not rig.proxy.has_doubts)
+    assert rig.connect().call("LLEN queue:q; ZCARD schedule") == [1, 0]
+
+
+@pytest.mark.parametrize("queues", [3, MAX_RETURNED_JOBS + 20])
+@pytest.mark.long
+def test_requeued_jobs_are_stored_if_their_pipeline_arrives_in_pieces(queues):
+    """A worker that stops pushes to each of its queues. A bulk load is limited."""
+    rig, sidekiq, _ = sidekiq_with_a_scheduled_job()
+    rig.crash()
+    for number in range(queues):
+        sidekiq.begin(f"RPUSH queue:{number} '{JOB.decode()}'")
+        rig.run(0.001)
+    kept = min(queues, MAX_RETURNED_JOBS)
+    assert sidekiq.replies(queues) == ["UNKNOWN"] * kept + ["NOTEXECUTED"] * (queues - kept)
+    rig.restart()
+    rig.until(lambda: not rig.proxy.has_doubts)
+    assert len(rig.connect().call("KEYS queue:*")[0]) == kept
+
+
+@pytest.mark.long
+def test_job_that_a_middleware_has_dropped_is_forgotten_at_the_next_poll():
+    rig, sidekiq, pop = sidekiq_with_a_scheduled_job()
+    assert [sidekiq.call(pop), sidekiq.call(pop)] == [[JOB], [None]]
+    rig.crash()
+    rig.run(0.1)
+    assert sidekiq.call(f"LPUSH queue:q '{JOB.decode()}'") == ["NOTEXECUTED"]
 
 
 WORKING = "working:queue:q:host:70:5f"

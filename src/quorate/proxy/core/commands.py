@@ -78,7 +78,10 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
         else:
             replies = [(yield from _reply_to(client, source.take()))]
     elif (rejection := _check_time(client, handling)) is not None:
-        return reject_waiting(client, rejection)
+        # The start of a worker's pipeline may have failed before the write with its job arrived.
+        if handling is not _WRITE or not pipeline.returns_job([first]):
+            return reject_waiting(client, rejection)
+        replies = yield from _run(client, Run([source.take()], is_write=True))
     elif handling is _BLOCKING:
         replies = [(yield from _block(client, source.take()))]
     else:

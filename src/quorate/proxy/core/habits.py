@@ -91,16 +91,17 @@ class ClientHabits(ClientTraits):
 
     def note_take(self, command: Words, reply: object) -> None:
         """Notes the reply to a command that may have taken a job."""
-        rules = self._jobs.taker_of(command)
-        if rules is not None and rules.put_back(command, reply) is not None:
-            self._holds_job_of = rules
+        if (rules := self._jobs.taker_of(command)) is not None:
+            self._holds_job_of = None if rules.put_back(command, reply) is None else rules
 
-    def begin_write(self, commands: list[Words]) -> bool:
-        """Returns whether these writes must be executed even after a timeout."""
-        if (holder := self._holds_job_of) is not None:
-            self._holds_job_of = None
-            return holder.returns_job(commands, follows_take=True)
+    def returns_job(self, commands: list[Words]) -> bool:
+        """Whether these writes store a worker's job. Other writes may follow its take first."""
+        if (holder := self._holds_job_of) and holder.returns_job(commands, follows_take=True):
+            return True
         return any(
             rules.returns_job(commands, follows_take=False)
             for rules in self._jobs.rules_for(commands[0][0].upper())
         )
+
+    def note_returned_job(self) -> None:
+        self._holds_job_of = None

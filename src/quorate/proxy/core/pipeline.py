@@ -43,6 +43,8 @@ LAST_START_US = 250_000
 """A long pipeline starts no request this close to its deadline, where it would get `UNKNOWN`."""
 EMPTY_REPLY_US = 200_000
 """A blocking command needs this long after its own timeout to report that it has found nothing."""
+MAX_RETURNED_JOBS = 100
+"""A rejected pipeline still executes this many writes that return jobs: one for each queue."""
 
 _LONG_TIMEOUT_US: Final = DEFAULT_TIMEOUT_US * MANY_SCRIPTS // FEW_SCRIPTS
 _SHORTEST_COMMAND_BYTES = 14
@@ -101,7 +103,8 @@ class Pipeline:
         self.has_early_data = False
         """Whether a command on data has arrived before the handshake was answered."""
         self.rejection: Rejection | None = None
-        """Set if all remaining commands fail without being sent."""
+        """Set if all remaining commands fail without being sent, unless they return a job."""
+        self._returned_jobs = 0
         self._early_checks: EarlyChecks | None = None
         self._received_bytes = 0  # counted only for a library that times whole pipelines
         self._unanswered = 0  # an upper bound for the number of commands, for such a library
@@ -146,6 +149,18 @@ class Pipeline:
 
     def note_write(self) -> None:
         self.has_written = True
+
+    def returns_job(self, commands: list[Words]) -> bool:
+        """Whether these writes must be executed even after a timeout."""
+        is_allowed = self.rejection is None or self._returned_jobs < MAX_RETURNED_JOBS
+        return is_allowed and self._habits.returns_job(commands)
+
+    def begin_write(self, commands: list[Words]) -> bool:
+        """Like `returns_job`, for writes that are sent now."""
+        if returns_job := self.returns_job(commands):
+            self._returned_jobs += 1
+            self._habits.note_returned_job()
+        return returns_job
 
     def note_first_writes(self, writes: FirstWrites) -> None:
         self.first_writes = writes

@@ -55,7 +55,7 @@ def send_write(
     if client.shared.undelivered.first_take(run) < len(run):
         client.shared.undelivered.track(request)
         request.needs_reply = client.shared.undelivered.is_take
-    request.is_put_back = client.habits.begin_write(commands) and not pipeline.is_rejected
+    request.is_put_back = pipeline.begin_write(commands)
     request.follows_write = pipeline.has_written
     request.max_scripts = client.runs.max_scripts
     if generation is not None:

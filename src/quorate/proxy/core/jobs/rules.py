@@ -90,7 +90,7 @@ class JobRules:
         """Whether these writes must be executed even after a timeout.
 
         They store the only copy of a job, or acknowledge a job that would otherwise run again.
-        `follows_take` says that the connection's previous write was a take that found a job.
+        `follows_take` says that the connection's last take has found a job, not stored since.
         """
         return False
 
