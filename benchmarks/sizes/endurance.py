@@ -377,9 +377,12 @@ async def run(directory: Path, options: argparse.Namespace) -> list[str]:
         stack.callback(proxy.stop)
         await asyncio.to_thread(proxy.start)  # this loop carries the links between the nodes
         load = await asyncio.to_thread(MixedLoad, cluster.servers, proxy.servers[0])
-        bullmq = SteadyQueue(directory / "bullmq", cluster.servers, programs.bullmq("proxy"))
+        start_queue = partial(asyncio.to_thread, SteadyQueue)
+        bullmq = await start_queue(directory / "bullmq", cluster.servers, programs.bullmq("proxy"))
         stack.callback(bullmq.close)
-        sidekiq = SteadyQueue(directory / "sidekiq", cluster.servers, programs.sidekiq("proxy"))
+        sidekiq = await start_queue(
+            directory / "sidekiq", cluster.servers, programs.sidekiq("proxy")
+        )
         stack.callback(sidekiq.close)
         messages = await asyncio.to_thread(NumberedMessages, directory, ("proxy", *proxy.servers))
         stack.callback(messages.close)

@@ -2,6 +2,8 @@
 
 import contextlib
 import itertools
+import os
+import signal
 import subprocess
 import time
 from collections.abc import Sequence
@@ -9,6 +11,8 @@ from pathlib import Path
 
 from benchmarks.harness.jobs.ledger import Ledger, now_s
 from benchmarks.harness.jobs.programs import Program
+from benchmarks.harness.jobs.servers import wait_for
+from benchmarks.harness.systems.system import reply_contains
 
 from quorate.cli.up.cluster import QUORATE
 from quorate.runtime.net.local_ports import LOOPBACK, free_ports
@@ -38,12 +42,16 @@ class SteadyQueue:
         self._environment = program.environment(address, self._ledger, job_s=JOB_S)
         self._environment["RUNTIME_DIRECTORY"] = str(directory)  # for the proxies' journals
         self._worker_numbers = itertools.count()
-        self._processes = contextlib.ExitStack()
-        self._proxy = self._start("proxy", *self._proxy_command)
-        self._workers = [self._start_worker() for _ in range(self._program.workers)]
-        self._producer = self._start(
-            "producer", *self._program.application, "produce", 0, len(self._jobs), _MAX_S
-        )
+        with contextlib.ExitStack() as self._processes:
+            self._proxy = self._start("proxy", *self._proxy_command)
+            # Sidekiq exits if it cannot connect while it starts.
+            wait_for(lambda: reply_contains(address, b"PING\r\n", b"+PONG"), "the proxy")
+            self._workers = [self._start_worker() for _ in range(program.workers)]
+            self._producer = self._start(
+                "producer", *program.application, "produce", 0, len(self._jobs), _MAX_S
+            )
+            wait_for(self._have_all_workers_run, "a job in each worker")
+            self._processes = self._processes.pop_all()
 
     def kill_worker(self) -> None:
         worker = self._workers.pop(0)
@@ -87,6 +95,10 @@ class SteadyQueue:
     def close(self) -> None:
         self._processes.close()
 
+    def _have_all_workers_run(self) -> bool:
+        self._ledger.read()
+        return len(self._ledger.workers_since(0)) == len(self._workers)
+
     def _start_worker(self) -> subprocess.Popen[bytes]:
         number = next(self._worker_numbers)
         return self._start("worker", *(word.format(number=number) for word in self._program.worker))
@@ -94,7 +106,15 @@ class SteadyQueue:
     def _start(self, name: str, *command: object) -> subprocess.Popen[bytes]:
         with (self._directory / f"{name}.log").open("ab") as log:
             words = [*map(str, command)]
-            process = subprocess.Popen(words, env=self._environment, stdout=log, stderr=log)
+            process = subprocess.Popen(
+                words, env=self._environment, stdout=log, stderr=log, process_group=0
+            )
         self._processes.enter_context(process)
-        self._processes.callback(process.kill)
+        self._processes.callback(_kill_group, process)
         return process
+
+
+def _kill_group(process: subprocess.Popen[bytes]) -> None:
+    """A worker may have children. The id of a process that was waited for may be in use again."""
+    if process.returncode is None:
+        os.killpg(process.pid, signal.SIGKILL)

@@ -15,6 +15,12 @@ from quorate.wire.announcement import LEVELS
 
 pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.soak]
 
+LIBRARIES = (
+    programs.bullmq("proxy"),
+    programs.sidekiq("proxy"),
+    programs.celery("proxy", forks=True),
+)
+
 
 @pytest.mark.skipif(not programs.INSTALLED.exists(), reason="`make install-test-programs`")
 def test_no_job_is_lost_and_subscribers_resume_afterwards(tmp_path, previous):
@@ -30,8 +36,7 @@ def test_no_job_is_lost_and_subscribers_resume_afterwards(tmp_path, previous):
         stack.callback(proxy.stop)
         proxy.start()
         queues = [
-            start(SteadyQueue, tmp_path / each.__name__, cluster.servers, each("proxy"))
-            for each in (programs.bullmq, programs.sidekiq, programs.celery)
+            start(SteadyQueue, tmp_path / each.name, cluster.servers, each) for each in LIBRARIES
         ]
         messages = start(NumberedMessages, tmp_path, ("proxy", *proxy.servers))
         with RollingChange(cluster, "up") as load:
