@@ -29,7 +29,9 @@ MUTATE_VENV := build/mutate-venv
 MUTATE_INSTALLED := $(MUTATE_VENV)/.installed
 REDIS := build/redis/bin/redis-server
 POSTGRES := build/postgres/bin/postgres
+ARM_PYTHON := build/arm/python
 
+PLATFORMS := $(ARM_PYTHON)
 FUZZ_SECONDS := 60
 MUTANTS := 20
 # A run of pytest is stopped after this long, because a mutant may hang.
@@ -109,7 +111,7 @@ format: $(INSTALLED)  ## format the code and apply ruff's automatic fixes
 
 .PHONY: install-test-programs test-compiled test-interpreted test-processes \
     test-processes-concurrent test-processes-serial test-namespaces test-lowest-versions \
-    test-newest-libraries test-remaining
+    test-newest-libraries test-platforms test-remaining
 
 install-test-programs: $(INSTALLED)  ## install Redis, MinIO, Chromium and others, so that no test is skipped (Debian, as root)
 	.ci/install
@@ -145,6 +147,9 @@ test-lowest-versions: $(LOWEST_INSTALLED)  ## run some tests with the oldest dep
 test-newest-libraries: $(INSTALLED)  ## run the newest job libraries and Redis clients through the proxy
 	.ci/install-libraries $(VENV)/bin/python $(NEWEST_JOBS_VENV) newest
 	JOBS_LIBRARIES=$(NEWEST_JOBS_VENV) $(WITH_PROCESSES) -m "not soak" tests/proxy/libraries
+
+test-platforms: $(INSTALLED) $(filter $(ARM_PYTHON),$(PLATFORMS))  ## replay the recorded logs and run real nodes on ARM64, or on the Pythons in PLATFORMS
+	for python in $(PLATFORMS); do $(VENV)/bin/python scripts/check_platform $$python || exit; done
 
 test-remaining: $(INSTALLED)  ## run all that `make test` leaves out, except the soak; needs no compiler
 	QUORATE_COMPILE=0 $(IN_PROCESS) -m "$(NOT_QUICK) and (interpreted or not $(PROCESSES))"
@@ -281,7 +286,10 @@ $(POSTGRES):
 	! command -v micromamba >/dev/null || \
 	    micromamba create --yes --quiet --prefix "$(CURDIR)/build/postgres" --channel conda-forge postgresql=18
 
-$(JOBS_INSTALLED): $(INSTALLED) constraints/bench.txt .ci/install-libraries
+$(ARM_PYTHON):
+	.ci/install-arm
+
+$(JOBS_INSTALLED): $(INSTALLED) constraints/bench.txt .ci/install-libraries .ci/newer-debian
 	.ci/install-libraries $(VENV)/bin/python $(JOBS_VENV) pinned
 	@touch $@
 
