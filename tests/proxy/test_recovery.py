@@ -290,3 +290,21 @@ def test_directory_that_others_may_control_is_not_used(rig, start, tmp_path, fla
     assert second.call("RPOP l") + second.call("RPOP l") == [b"a", None]
     assert second.counts() == [0, 0, 2]
     assert len(second.host.warnings) == len(list(directory.iterdir())) == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("step", range(12))
+def test_recovery_continues_after_the_leader_has_lost_its_majority(tmp_path, step):
+    """The leader answers a request of the recovery with an error that a retry can overcome."""
+    rig = Rig(3)
+    rig.connect().call("RPUSH l a")
+    take_and_die(rig, Mortal(rig, tmp_path / "journals"), "LPOP l")
+    successor = Mortal(rig, tmp_path / "journals")
+    rig.run(0.000_5 * step)
+    for follower in rig.cluster.followers:
+        follower.kill(power=False)
+    rig.run(5)
+    rig.restart()
+    rig.run(2)
+    successor.kill()
+    assert rig.connect().call("LRANGE l 0 -1") == [[b"a"]]

@@ -96,6 +96,8 @@ def test_worker_keeps_its_tasks_when_the_node_of_its_subscriptions_fails(testbed
     subscriptions = testbed.link.requests.count(b"SUBSCRIBE")
     testbed.link.restore()
     eventually(lambda: testbed.link.requests.count(b"SUBSCRIBE") > subscriptions, "it subscribes")
+    testbed.enqueue_job()  # a worker that was disconnected fetches it only after it has recovered
+    eventually(lambda: not testbed.store.llen("celery"), "the third task is prefetched")
     application.open_gate(GATE)
     testbed.expect_each_job_to_run_once()
     testbed.expect(lambda: testbed.store.hlen("unacked"), 0)
