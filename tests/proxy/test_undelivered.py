@@ -261,6 +261,21 @@ def test_requeued_jobs_are_stored_if_their_pipeline_arrives_in_pieces(queues):
     assert len(rig.connect().call("KEYS queue:*")[0]) == kept
 
 
+@pytest.mark.parametrize("switch", ["SELECT 3", "AUTH other secret"])
+@pytest.mark.parametrize("push", ["RPUSH queue:q '{}'", "MULTI; ZADD dead 9 '{}'; EXEC"])
+@pytest.mark.long
+def test_job_behind_a_failed_select_or_login_is_not_stored(switch, push):
+    """It was stored after the outage, in the previous database or as the previous user."""
+    rig, sidekiq, _ = sidekiq_with_a_scheduled_job()
+    rig.crash()
+    rig.run(0.1)
+    job = JOB.decode()
+    replies = sidekiq.call(f"RPUSH queue:first '{job}'; {switch}; {push.format(job)}")
+    rig.restart()
+    rig.until(lambda: not rig.proxy.has_doubts)
+    assert (replies[-1], rig.connect().call("EXISTS queue:q dead")) == ("NOTEXECUTED", [0])
+
+
 @pytest.mark.long
 def test_job_that_a_middleware_has_dropped_is_forgotten_at_the_next_poll():
     rig, sidekiq, pop = sidekiq_with_a_scheduled_job()

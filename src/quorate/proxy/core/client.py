@@ -697,7 +697,7 @@ class ProxyClient:
 
     def reject_and_close(self) -> None:
         """Fails the rest of the pipeline, which would run with a wrong login or database."""
-        self.pipeline.reject()
+        self.pipeline.reject_even_jobs()
         self.close_when_answered()
 
     def give_up(self) -> None:

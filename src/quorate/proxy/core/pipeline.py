@@ -183,6 +183,11 @@ class Pipeline:
         if self.rejection is None:
             self.rejection = rejection or (OUT_OF_TIME if self.is_timed_as_whole else OUTAGE)
 
+    def reject_even_jobs(self) -> None:
+        """Like `reject`, but no later write is executed, even if it returns a job."""
+        self.reject()
+        self._returned_jobs = MAX_RETURNED_JOBS
+
     def keep_early_checks(self, checks: EarlyChecks) -> None:
         self._early_checks = checks
 
