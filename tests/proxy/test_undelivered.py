@@ -309,6 +309,24 @@ def test_write_of_the_reliable_fetcher_in_an_outage_is_executed_afterwards(write
     assert sidekiq.call(count) == [expected]
 
 
+@pytest.mark.long
+def test_job_stays_in_its_working_list_if_the_push_before_its_removal_fails():
+    """The rest of a pipeline was taken for the fetcher's acknowledgement, so the job was lost."""
+    rig, job = Rig(), JOB.decode()
+    client = rig.connect()
+    client.call(f"LPUSH {WORKING} '{job}'")
+    rig.crash()
+    rig.run(0.1)
+    client.begin(f"LPUSH queue:q '{job}'")
+    rig.run(0.1)
+    client.begin(f"LREM {WORKING} 1 '{job}'")
+    replies = client.replies(2)
+    rig.restart()
+    rig.until(lambda: not rig.proxy.has_doubts)
+    assert client.call(f"LLEN queue:q; LLEN {WORKING}") == [0, 1]
+    assert replies == ["NOTEXECUTED"] * 2
+
+
 def test_job_that_the_fetcher_sets_aside_in_an_outage_is_stored_afterwards():
     """A connection's first `MULTI` waited for a node, and the transaction was then rejected."""
     rig = Rig()

@@ -94,12 +94,15 @@ class ClientHabits(ClientTraits):
         if (rules := self._jobs.taker_of(command)) is not None:
             self._holds_job_of = None if rules.put_back(command, reply) is None else rules
 
-    def returns_job(self, commands: list[Words]) -> bool:
+    def returns_job(self, commands: list[Words], *, follows_failure: bool) -> bool:
         """Whether these writes store a worker's job. Other writes may follow its take first."""
-        if (holder := self._holds_job_of) and holder.returns_job(commands, follows_take=True):
+        holder = self._holds_job_of
+        if holder is not None and holder.returns_job(
+            commands, follows_take=True, follows_failure=follows_failure
+        ):
             return True
         return any(
-            rules.returns_job(commands, follows_take=False)
+            rules.returns_job(commands, follows_take=False, follows_failure=follows_failure)
             for rules in self._jobs.rules_for(commands[0][0].upper())
         )
 

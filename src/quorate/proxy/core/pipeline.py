@@ -152,8 +152,9 @@ class Pipeline:
 
     def returns_job(self, commands: list[Words]) -> bool:
         """Whether these writes must be executed even after a timeout."""
-        is_allowed = self.rejection is None or self._returned_jobs < MAX_RETURNED_JOBS
-        return is_allowed and self._habits.returns_job(commands)
+        has_failed = self.rejection is not None
+        is_allowed = not has_failed or self._returned_jobs < MAX_RETURNED_JOBS
+        return is_allowed and self._habits.returns_job(commands, follows_failure=has_failed)
 
     def begin_write(self, commands: list[Words]) -> bool:
         """Like `returns_job`, for writes that are sent now."""

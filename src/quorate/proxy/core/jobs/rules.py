@@ -86,11 +86,14 @@ class JobRules:
         """Returns the job that a write stores under its first key, if the library may resend it."""
         return None
 
-    def returns_job(self, commands: list[Words], *, follows_take: bool) -> bool:
+    def returns_job(
+        self, commands: list[Words], *, follows_take: bool, follows_failure: bool
+    ) -> bool:
         """Whether these writes must be executed even after a timeout.
 
         They store the only copy of a job, or acknowledge a job that would otherwise run again.
         `follows_take` says that the connection's last take has found a job, not stored since.
+        `follows_failure` says that an earlier command of their pipeline has failed.
         """
         return False
 

@@ -63,7 +63,11 @@ class SidekiqRules(JobRules):
             return None
         return ResentJob(b"".join(_attempt_in(command[3])), 1)
 
-    def returns_job(self, commands: list[Words], *, follows_take: bool) -> bool:
+    def returns_job(
+        self, commands: list[Words], *, follows_take: bool, follows_failure: bool
+    ) -> bool:
+        if follows_failure and _acknowledges_job(commands[0]):
+            return False  # the failed write may have been the one that moves the job
         if follows_take:
             return _is_job(commands[-1][-1])
         if not _is_job((first := commands[0])[-1]):
