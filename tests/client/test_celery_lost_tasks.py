@@ -97,6 +97,15 @@ def test_lost_task_is_not_reported_as_expired(fleet, store):
     assert not fleet.starts()
 
 
+def test_lost_task_that_has_sent_its_retry_is_not_reported(fleet, store):
+    result = fleet.app.send_task("work", ["retried"])
+    fleet.app.backend.mark_as_retry(result.id, KeyError("again"), "a traceback")
+    store.lmove("celery", "celery\x06\x16-lost")
+    fleet.start_worker(**EARLY)
+    eventually(lambda: not store.exists("unacked", "celery\x06\x16-lost"), "the task is settled")
+    assert (result.state, store.exists("unacked_dead:celery")) == ("RETRY", 0)
+
+
 def test_task_that_is_cut_short_fails(fleet):
     cancelled, stopped = fleet.app.send_task("end", ["cancel"]), fleet.app.send_task("block", ["a"])
     worker = fleet.start_worker("--pool=threads", "--concurrency=1", **EARLY)

@@ -2,12 +2,16 @@
 
 import random
 import shutil
+import types
 
 import pytest
 from tests.proxy.rig import Proxied, Rig
 
 from quorate.client.core.engine.cluster_pin import ClusterPin
-from quorate.client.core.engine.route import KnownCluster, Route
+from quorate.client.core.engine.route import BatchSession, KnownCluster, Route
+from quorate.client.core.pipelines.replies import RawReply
+from quorate.proxy.core.counters import ProxyCounters
+from quorate.proxy.core.journal import Journal
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.recovery import MAX_AGE_US
 from quorate.proxy.core.settings import ProxySettings
@@ -308,3 +312,21 @@ def test_recovery_continues_after_the_leader_has_lost_its_majority(tmp_path, ste
     rig.run(2)
     successor.kill()
     assert rig.connect().call("LRANGE l 0 -1") == [[b"a"]]
+
+
+def test_newer_entry_counts_if_a_kill_has_left_both(tmp_path):
+    """A reply that does not fit into its record's block gets a second entry."""
+    files, reply = JournalFiles(tmp_path / "journals", print), b"$2000\r\n%b\r\n" % bytes(2000)
+    file = files.create()
+    journal = Journal(types.SimpleNamespace(create=lambda: file), ClusterPin(), ProxyCounters())
+    record = journal.new_record([b"LPOP", b"l"], b"default", 0, 2)
+    record.note_sent(record.command, BatchSession(b"1", b"2", 0, 2), 1, 0)
+    offset, size = record.block
+    old_entry = file.read()[offset : offset + size]
+    record.note_reply(RawReply(bytes(2000), reply), 1)
+    file.write(offset, old_entry)
+    file.close(keep=True)
+    (orphan,) = files.take_orphans()
+    (found,) = Journal(files, ClusterPin(), ProxyCounters()).load(orphan)
+    orphan.close(keep=False)
+    assert (found.reply, found.place) == (reply, None)

@@ -218,6 +218,20 @@ def test_job_that_sidekiq_returns_in_an_outage_is_stored_afterwards(push, count)
     assert sidekiq.call(count) == [1]
 
 
+@pytest.mark.long
+def test_returned_job_is_stored_although_its_session_has_expired():
+    """The write is certainly not executed, and nobody waits for it any more."""
+    rig, sidekiq, _ = sidekiq_with_a_scheduled_job()
+    (session,) = rig.route.cluster.idle_sessions(b"default")
+    rig.cluster.call(rig.leader, "QUORATE.CLOSE", session.id, session.token)
+    rig.crash()
+    rig.run(0.1)
+    assert sidekiq.call(f"ZADD retry 5 '{JOB.decode()}'") == ["UNKNOWN"]
+    rig.restart()
+    rig.until(lambda: not rig.proxy.has_doubts)
+    assert sidekiq.call("ZCARD retry") == [1]
+
+
 @pytest.mark.parametrize("outage_begins", ["before SADD", "before LPUSH"])
 @pytest.mark.long
 def test_due_job_is_stored_if_its_pipeline_arrives_in_pieces(outage_begins):

@@ -157,6 +157,16 @@ def test_read_is_rejected_with_the_write_that_it_runs_with(node, command):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("command", [INCR])
+def test_read_names_the_overload_if_its_write_is_rejected_before_its_deadline(node, command):
+    node.offer(command, 5, 0.5)
+    client = node.send(("SET", "a", 1), ("GET", "n"), ("SET", "a", 2))
+    node.offer(command, 5, 2)
+    node.offer(command, 1, 4)
+    assert str(client.take_replies()[1]) == f"UNAVAILABLE {OVERLOADED}"
+
+
+@pytest.mark.long
 def test_lease_renewal_does_not_wait_behind_the_queue(node, command):
     session, renewal = node.ask("QUORATE.SESSION"), ("EVAL", "return 7", 0)
     node.ask(*renewal)
