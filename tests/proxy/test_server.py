@@ -81,8 +81,7 @@ def test_proxy_serves_through_a_freeze_and_finishes_its_work_at_sigterm(start_cl
         with cluster.paused(*cluster.nodes):
             client.send(b"INCR n\r\n")
             eventually(lambda: "buffer_bytes 8\n" in get(web, "/metrics")[1], "it has arrived")
-            outage = re.compile(r"outage_seconds (?!0(\.0)?\n)\d")
-            eventually(lambda: outage.search(get(web, "/metrics")[1]), "the outage is noticed")
+            wait_for_line(process, "commands are waiting")
             process.terminate()
             assert "stopping" in next(line for line in process.stderr if "INFO" in line)
             assert (get(web, "/livez")[0], get(web, "/readyz")[0]) == (200, 503)

@@ -42,7 +42,9 @@ class SteadyQueue:
         self._environment = program.environment(address, self._ledger, job_s=JOB_S)
         self._environment["RUNTIME_DIRECTORY"] = str(directory)  # for the proxies' journals
         self._worker_numbers = itertools.count()
-        with contextlib.ExitStack() as self._processes:
+        self._processes = contextlib.ExitStack()
+        with contextlib.ExitStack() as on_failure:
+            on_failure.callback(self.close)
             self._proxy = self._start("proxy", *self._proxy_command)
             # Sidekiq exits if it cannot connect while it starts.
             wait_for(lambda: reply_contains(address, b"PING\r\n", b"+PONG"), "the proxy")
@@ -51,7 +53,7 @@ class SteadyQueue:
                 "producer", *program.application, "produce", 0, len(self._jobs), _MAX_S
             )
             wait_for(self._have_all_workers_run, "a job in each worker")
-            self._processes = self._processes.pop_all()
+            on_failure.pop_all()
 
     def kill_worker(self) -> None:
         worker = self._workers.pop(0)
