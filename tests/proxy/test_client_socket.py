@@ -52,3 +52,20 @@ def test_socket_is_closed_if_a_reply_has_crossed_the_end_of_input():
         assert transport.is_closing()
 
     uvloop.run(test())
+
+
+@pytest.mark.interpreted
+def test_finished_socket_does_not_linger_once_its_client_has_closed():
+    async def test():
+        ended = asyncio.Event()
+        client = SimpleNamespace(disconnected=int, input_ended=ended.set, advance=int)
+        own = ProxySocket(SimpleNamespace(accept=lambda *_: client), bool)
+        ours, theirs = socket.socketpair()
+        transport, _ = await asyncio.get_running_loop().connect_accepted_socket(lambda: own, ours)
+        own.finish()
+        assert not transport.is_closing()
+        theirs.close()
+        await ended.wait()
+        assert transport.is_closing()
+
+    uvloop.run(test())

@@ -93,3 +93,14 @@ def test_writes_that_have_waited_through_a_stall_cause_no_error(rig):
     clients = offer(rig, 2 * CAPACITY, 0.5)
     rig.leader.pause(1_200_000)
     assert set(outcomes(clients + offer(rig, CAPACITY / 2, 1))) == {"OK"}
+
+
+def test_overloaded_leader_is_not_taken_for_a_silent_one():
+    """Each batch takes longer than the hedge delay, and another node would be no faster."""
+    rig = Rig(2)
+    rig.cluster.network.slow_down(links_between({1}, {2}), 220_000)
+    rig.connect().call("SET n 0")
+    offer(rig, 100, 3)
+    dialed = rig.dialed
+    offer(rig, 100, 3)
+    assert rig.dialed == dialed
