@@ -5,6 +5,7 @@ import time
 
 import pytest
 from benchmarks.harness.jobs.programs import INSTALLED
+from celery import Celery
 from tests.proxy.libraries.testbed import GATE
 from tests.support.eventually import eventually
 
@@ -93,11 +94,9 @@ def test_worker_keeps_its_tasks_when_the_node_of_its_subscriptions_fails(testbed
     testbed.link.cut()
     for _ in range(33):  # more than a node keeps, so the subscriptions cannot resume
         testbed.store.publish("other", bytes(2**20))
-    subscriptions = testbed.link.requests.count(b"SUBSCRIBE")
     testbed.link.restore()
-    eventually(lambda: testbed.link.requests.count(b"SUBSCRIBE") > subscriptions, "it subscribes")
-    testbed.enqueue_job()  # a worker that was disconnected fetches it only after it has recovered
-    eventually(lambda: not testbed.store.llen("celery"), "the third task is prefetched")
+    with Celery(broker=testbed.node_url, set_as_current=False) as app:
+        eventually(lambda: app.control.ping(timeout=0.5, limit=1), "the worker hears broadcasts")
     application.open_gate(GATE)
     testbed.expect_each_job_to_run_once()
     testbed.expect(lambda: testbed.store.hlen("unacked"), 0)
