@@ -26,8 +26,11 @@ _DELAY_US = 20_000
 A slow server may remain the leader. With a longer delay and one entry per message, it would commit
 almost nothing.
 """
-_DELAYS_PER_SESSION = 40
-"""A session must outlast this many delays, or a slow leader would expire it before its use."""
+_DELAYS_PER_SESSION = 200
+"""A session must outlast this many delays, or a slow leader would expire it before its use.
+
+Each client may have an entry waiting, and each message in flight may carry only one of them.
+"""
 
 
 class Minority:
@@ -85,8 +88,9 @@ class Minority:
                 for server in self.servers:
                     keep_down(server)
             case "slow":
-                ttl_us = self._cluster.settings.node.sessions.ttl_ms * 1000
-                delay_us = min(_DELAY_US, ttl_us // _DELAYS_PER_SESSION)
+                node = self._cluster.settings.node
+                longest_us = node.sessions.ttl_ms * 1000 // _DELAYS_PER_SESSION
+                delay_us = min(_DELAY_US, longest_us * node.raft.max_appends_in_flight)
                 self._cluster.network.slow_down(links, delay_us)
                 for server in self.servers:
                     server.disk.stall(_STALL_US)
