@@ -113,6 +113,31 @@ def test_resend_that_arrives_in_pieces_fails_as_a_whole():
     assert set(client.replies(400)) == {"UNKNOWN"}
 
 
+@pytest.mark.parametrize(
+    "commands",
+    [
+        pytest.param(["incr m"] * 20 + ["multi; incr n; exec"], id="lowercase"),
+        pytest.param(
+            ["INCR m"] * 20 + [f"MULTI; INCRBY n {number}; EXEC" for number in range(1, 12)],
+            id="transaction that does not fit into the batch",
+        ),
+        pytest.param(["MULTI", *["GET n"] * 70, "INCR m; EXEC"], id="late first write"),
+    ],
+)
+def test_resend_is_recognized_however_its_commands_are_grouped(commands):
+    """A new connection starts with shorter runs than one that has sent pipelines before."""
+    rig, script = Rig(), "; ".join(commands)
+    client = connect(rig)
+    client.call("; ".join(["GET n"] * 100))
+    crash_before_reply(rig, client, script)
+    rig.run(1)
+    client.leave()
+    rig.restart()
+    before = rig.connect().call("MGET m n")
+    assert rig.connect().call(script)[-1] == "UNKNOWN"
+    assert rig.connect().call("MGET m n") == before != [[None, None]]
+
+
 @pytest.mark.parametrize(("is_read", "reply"), [(False, "UNKNOWN"), (True, 2)])
 def test_late_reply_that_is_not_read_counts_as_a_timeout(is_read, reply):
     rig = Rig()

@@ -12,6 +12,7 @@ would not be. Libraries resend for two reasons:
 
 from collections.abc import Callable
 from functools import partial
+from itertools import dropwhile, islice
 from typing import Final
 
 from quorate.client.core.engine.interface import DriverCall
@@ -22,6 +23,7 @@ from quorate.protocol.client_libraries import ClientLibrary
 from quorate.proxy.core.input import ClientInput
 from quorate.proxy.core.jobs.libraries import JobLibraries
 from quorate.proxy.core.links import ProxyHost, ProxyLinks
+from quorate.proxy.core.open_transaction import OpenTransaction
 
 RESEND_WAIT_US = 10_000_000
 """How long resends are expected after the cluster is available again.
@@ -44,21 +46,33 @@ _Job = tuple[int, bytes, bytes]
 class FirstWrites:
     """A pipeline from its first write on, as far as it had arrived when that write started."""
 
-    def __init__(self, profile: Profile, run: list[Words], source: ClientInput) -> None:
+    def __init__(
+        self, profile: Profile, run: list[Words], source: ClientInput, transaction: OpenTransaction
+    ) -> None:
         self.profile = profile
-        self.commands = run + source.peek(MAX_COMPARED_COMMANDS) if source.waiting else run
+        self.commands = run
+        if source.waiting:
+            # A transaction that did not fit into the run has already left the input.
+            queued = [] if run is transaction.commands else transaction.commands
+            self.commands = run + queued + source.peek(MAX_COMPARED_COMMANDS)
         self._may_continue = not source.is_between_commands
 
     def hashes(self) -> list[int]:
         """Returns a hash of each write, and then `_END` if no more can follow.
 
         Other commands are left out, because a transaction's run no longer has `MULTI` and `EXEC`.
+        The case of a name is ignored, because queueing a command converts its name to upper case.
         """
+        compared = islice(dropwhile(_is_no_write, self.commands), MAX_COMPARED_COMMANDS)
+        hashes = [hash((each[0].upper(), *each[1:])) for each in compared if not _is_no_write(each)]
         commands = self.commands[:MAX_COMPARED_COMMANDS]
-        hashes = [hash(tuple(each)) for each in commands if handling_of(each) is Handling.WRITE]
         size = sum(len(word) + _FRAMING_BYTES for each in commands for word in each)
         is_long = len(commands) == MAX_COMPARED_COMMANDS or size >= _ONE_PIECE_BYTES
         return hashes if self._may_continue or is_long or not hashes else [*hashes, _END]
+
+
+def _is_no_write(command: Words) -> bool:
+    return handling_of(command) is not Handling.WRITE
 
 
 _Origin = tuple[Profile, ClientLibrary, int]

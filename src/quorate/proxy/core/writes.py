@@ -38,7 +38,8 @@ def send_write(
     resends, pipeline, repeat = client.shared.resends, client.pipeline, IN_SESSION
     commands = commands or run  # an empty transaction
     if not pipeline.has_written:
-        pipeline.note_first_writes(writes := FirstWrites(client.profile, commands, client.input))
+        writes = FirstWrites(client.profile, commands, client.input, client.transaction)
+        pipeline.note_first_writes(writes)
         if resends.pipeline_count and _takes_resend(client, writes):
             yield from _reject_resend(client)
             resends.note_unknown_outcome(client.profile, commands)
