@@ -124,3 +124,32 @@ def test_unsent_elements_of_a_pipeline_are_reported_as_lost(pops, left):
     rig.run(0.2)
     assert (worker.is_closed, other.call("LLEN l")) == (True, [left])
     assert rig.metric("lost_elements_total") == 1
+
+
+@pytest.mark.parametrize(
+    ("pops", "left", "lost"),
+    [
+        ("LPOP l", 2, 0),
+        ("LPOP l; LPOP l", 0, 1),
+        ("BLPOP l 0; BLPOP l 0", 1, 1),
+        ("BLPOP l 0; LPOP empty", 1, 1),
+        ("LPOP empty; BLPOP l 0", 2, 0),
+        ("LPOP empty; LPOP empty", 2, 0),
+        ("LMOVE l m LEFT LEFT; LMOVE l m LEFT LEFT", 0, 0),
+    ],
+)
+@pytest.mark.parametrize("is_sent", [False, True])
+def test_unsent_elements_of_a_client_that_resets_are_reported_as_lost(pops, left, lost, is_sent):
+    """They were reported only if the proxy had closed the client for memory."""
+    rig = Rig()
+    worker, other = rig.connect(), rig.connect()
+    other.call("RPUSH l a b")
+    worker.begin(pops)
+    rig.run(0.2)
+    if is_sent:
+        worker.take()
+        worker.begin("PING")
+        (left,), lost = other.call("LLEN l"), 0
+    worker.leave()
+    rig.run(0.2)
+    assert (other.call("LLEN l"), rig.metric("lost_elements_total")) == ([left], lost)

@@ -1,7 +1,7 @@
 """Each client logs in as itself."""
 
 import pytest
-from tests.proxy.rig import Rig
+from tests.proxy.rig import Rig, crash_before_reply
 
 
 @pytest.fixture
@@ -75,3 +75,13 @@ def test_remembered_login_is_checked_before_its_first_command(rig):
     assert client.call("AUTH u p") == [b"OK"]
     assert client.call("GET u") == ["WRONGPASS"]
     assert rig.connect().call("AUTH u p") == ["WRONGPASS"]
+
+
+def test_element_that_an_outdated_password_cannot_put_back_is_reported_as_lost(rig):
+    rig.admin.call("RPUSH u:l a; ACL SETUSER u <p >q")
+    crash_before_reply(rig, rig.user, "LPOP u:l")
+    assert rig.user.replies(1) == ["UNKNOWN"]
+    rig.restart()
+    rig.run(3)
+    assert rig.connect().call("AUTH u q; LLEN u:l") == [b"OK", 0]
+    assert rig.metric("lost_elements_total") == 1

@@ -408,6 +408,9 @@ class ProxyClient:
             self._put_back(self.output.withdraw())
 
     def disconnected(self) -> None:
+        if self.output.may_lose_at_disconnect:
+            outages = self.shared.links.route.cluster.outages
+            outages.note_lost_element(f"the client {self.addresses[0]} left with unsent replies")
         self._put_back(self.output.note_disconnect())
         self.input_ended()
         self._execute()

@@ -3,7 +3,9 @@
 import enum
 from typing import Final, Protocol
 
+from quorate.client.core.pipelines.replies import value_of
 from quorate.client.core.pipelines.requests import LinkRequest, TakeRecord
+from quorate.client.core.pops import undo_of
 
 _KEEPALIVE_START = b">2\r\n+quorate-waiting\r\n+"
 _KEEPALIVE_BYTE = b"."
@@ -43,6 +45,12 @@ _DISCARDING: Final = OutputState.DISCARDING
 _DISCONNECTED: Final = OutputState.DISCONNECTED
 
 
+def _has_popped(take: LinkRequest) -> bool:
+    """Whether its replies hold the only copy of an element."""
+    answered = zip(take.commands, take.replies, strict=False)
+    return any(undo_of(command, value_of(reply)) for command, reply in answered)
+
+
 class ClientOutput:
     """Collects output until `flush`, so that the replies to a pipeline need few system calls.
 
@@ -64,6 +72,7 @@ class ClientOutput:
         self._is_socket_empty = True  # True only if nothing was sent since the socket said so
         self._held_pushes: bytearray | None = None  # they follow the next replies
         self._pop_ends = (0, 0)  # where the last two replies with popped elements end in the output
+        self._stalled_ends = (0, 0)  # the same for nonempty pops that the kernel has left unsent
         self._last_pop: LinkRequest | None = None  # set while the output ends with its single reply
 
     @property
@@ -147,6 +156,11 @@ class ClientOutput:
         if self._state is _OPEN:
             self._socket.send_now(data)
         self.close_sent_records()
+        if self.unsent_bytes:
+            for pop in pops:
+                if _has_popped(pop):
+                    end = self._pop_ends[1 if pop is pops[-1] else 0]
+                    self._stalled_ends = self._stalled_ends[1], end
 
     def close_sent_records(self) -> None:
         """Closes the records of the replies that the kernel has accepted, or that were dropped."""
@@ -177,11 +191,18 @@ class ClientOutput:
             self._is_reading = reads
             self._socket.set_reading(reads=reads)
 
+    @property
+    def may_lose_at_disconnect(self) -> bool:
+        """Whether the socket may hold popped elements that `note_disconnect` does not return."""
+        last = None if self.unflushed_pops else self._last_pop
+        sent_bytes = self._flushed_bytes + self._part_bytes - self.unsent_bytes
+        return sent_bytes < self._stalled_ends[0 if last is not None and _has_popped(last) else 1]
+
     def note_disconnect(self) -> list[LinkRequest]:
         """Returns the pops that must be put back, because the socket has dropped their replies.
 
-        Only the last reply can be put back, because keeping every request would double the buffer
-        size.
+        Only the last reply can be put back. A transport reports when its buffer is empty, but not
+        how much it had sent before a reset, so the client may have received any earlier reply.
         """
         pops = [] if self._last_pop is None or self.unflushed_pops else [self._last_pop]
         if pops and self._unsent_records and self._unsent_records[-1][1] is pops[0].records:
