@@ -95,6 +95,20 @@ def test_writes_that_have_waited_through_a_stall_cause_no_error(rig):
     assert set(outcomes(clients + offer(rig, CAPACITY / 2, 1))) == {"OK"}
 
 
+@pytest.mark.parametrize("stall_us", [2_400_000, 3_100_000])
+def test_stall_that_outlasts_some_writes_does_not_end_those_that_can_wait(rig, stall_us):
+    """The writes that can wait may be the renewals of a lock."""
+    offer(rig, 100, 0.5)
+    rig.leader.pause(stall_us)
+    hasty, patient = [], []
+    for _ in range(50):
+        hasty += offer(rig, 100, 0.1)
+        patient.append(rig.connect("redis-py 8.0.0"))
+        patient[-1].begin(SCRIPT)
+    assert 0 < outcomes(hasty)["NOTEXECUTED"] < len(hasty) / 10
+    assert set(outcomes(patient)) == {"OK"}
+
+
 def test_overloaded_leader_is_not_taken_for_a_silent_one():
     """Each batch takes longer than the hedge delay, and another node would be no faster."""
     rig = Rig(2)

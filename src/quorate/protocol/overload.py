@@ -12,9 +12,9 @@ is not a queue. There is no limit while rounds take hardly longer than that late
 **Reject a queued write that would not be answered in time.** Under overload, the oldest write is
 always close to its deadline. Sending it wastes the cluster's time. A write that is rejected instead
 is certainly not executed, and leaves room for a newer one. The estimate ignores the longest round,
-so a failover or a long command causes no rejection. Once a third of the writes are rejected anyway,
-a long queue saves none of them. Writes then wait for only a quarter of their time, so that little
-is left to do when the overload ends.
+so a failover or a long command causes no early rejection. If a third of the writes keep being
+rejected anyway, a long queue saves none of them. Writes then wait for only a quarter of their time,
+so that little is left to do when the overload ends.
 
 Nothing is rejected early if even the newest write is too late. That is a burst, in which nobody
 gains from a rejection, except a client that would resend a script (`node.admission.verdicts`).
@@ -44,6 +44,8 @@ _MAX_PAUSE_US: Final = 2_500_000
 """A longer time without an answer is an outage. Flow control pauses quick writes for less, and
 answers slow ones."""
 _OVERDUE_US: Final = 2 * IN_FLIGHT_US
+_LASTING_US: Final = 1_000_000
+"""Rejections that end sooner concern only the writes that queued up during one stall or burst."""
 _MAX_GUESSED_LATENCY_US: Final = 1_000_000
 """Under load, the queues of other senders can look like latency."""
 _MIN_ROUNDS: Final = 2
@@ -80,6 +82,7 @@ class WriteWindow:
         self._round_started_at = 0
         self._sent_later = 0  # since the round started
         self._rejected = 0  # since the previous round ended
+        self._rejecting_since = 0  # 0 until a round has rejected many
         self._rejects_many = False  # until the queue is empty
         self._slow_round: tuple[int, int] | None = None  # its size and duration
         self._rounds_us: deque[int] = deque(maxlen=_MAX_ROUNDS)  # since the queue was last empty
@@ -152,7 +155,8 @@ class WriteWindow:
         else:
             self.limit = UNLIMITED
         if has_queue and 2 * self._rejected > size:
-            self._rejects_many = True
+            self._rejecting_since = self._rejecting_since or now
+            self._rejects_many = now >= self._rejecting_since + _LASTING_US
         self._round_size, self._rejected, self._allowed_us = 0, 0, IN_FLIGHT_US
         if has_queue:
             self._rounds_us.append(duration_us)
@@ -170,5 +174,5 @@ class WriteWindow:
 
     def _forget_rounds(self) -> None:
         self._rounds_us.clear()
-        self._rejects_many = False
+        self._rejecting_since, self._rejects_many = 0, False
         self.round_us = self.needed_us = 0

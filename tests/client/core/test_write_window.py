@@ -55,18 +55,19 @@ def test_one_long_round_does_not_raise_the_estimate():
 
 
 @pytest.mark.parametrize(
-    ("rejected", "waited_s", "newest_waited_s", "is_rejected"),
+    ("bad_rounds", "waited_s", "newest_waited_s", "is_rejected"),
     [
         (0, 3, 0, False),
         (0, 3.5, 0, True),
         (0, 3.5, 3.4, False),
-        (500, 1.1, 0, True),
-        (500, 1.1, 1, False),
+        (2, 1.1, 0, False),
+        (4, 1.1, 0, True),
+        (4, 1.1, 1, False),
     ],
 )
-def test_write_is_rejected_only_for_a_newer_one(rejected, waited_s, newest_waited_s, is_rejected):
+def test_write_is_rejected_only_for_a_newer_one(bad_rounds, waited_s, newest_waited_s, is_rejected):
     sender = Sender(1_000)
-    for count in (0, 0, rejected, 0):
+    for count in (0, 0, *[500] * bad_rounds, 0):
         sender.window.note_rejected(count)
         sender.send(5_000, cost_us=1_000)
     queued_at, newest_at = (sender.now - round(1e6 * each) for each in (waited_s, newest_waited_s))

@@ -159,7 +159,7 @@ def test_read_is_rejected_with_the_write_that_it_runs_with(node, command):
 @pytest.mark.long
 @pytest.mark.parametrize("command", [INCR])
 def test_read_names_the_overload_if_its_write_is_rejected_before_its_deadline(node, command):
-    node.offer(command, 5, 0.5)
+    node.offer(command, 5, 2)
     client = node.send(("SET", "a", 1), ("GET", "n"), ("SET", "a", 2))
     node.offer(command, 5, 2)
     node.offer(command, 1, 4)
