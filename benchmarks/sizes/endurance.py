@@ -23,7 +23,8 @@ Between the faults it takes a sample each second. The *level* of memory and of d
 The run passes, with exit status 0, if
 
 * no level is higher in the last quarter than in the third by more than `ALLOWED_GROWTH`. The first
-  half does not count, because abandoned sessions stay for 30 minutes;
+  half does not count, because abandoned sessions stay for 30 minutes. Neither does the memory of
+  node 3 under load, which belongs to a new process after each restart, and follows its backlog;
 * the load has reached 90% of its rate in the rounds without a burst, and has never had an error
   other than those of an outage or overload;
 * node 3 is current within five minutes of each restart, while the load and the faults continue;
@@ -150,7 +151,8 @@ def excess_growth(before: Sample, after: Sample) -> list[str]:
     return [
         f"{figure} of {name} grew by {growth:.1f}"
         for (figure, name), value in after.items()
-        if (growth := value - before[figure, name]) > ALLOWED_GROWTH[figure]
+        if (figure, name) != ("memory", f"node {RESTARTED}")
+        and (growth := value - before[figure, name]) > ALLOWED_GROWTH[figure]
     ]
 
 
