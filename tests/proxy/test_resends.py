@@ -138,6 +138,17 @@ def test_resend_is_recognized_however_its_commands_are_grouped(commands):
     assert rig.connect().call("MGET m n") == before != [[None, None]]
 
 
+def test_resend_is_recognized_if_a_long_first_piece_ended_inside_a_transaction():
+    rig, piece = Rig(), f"INCR n; MULTI; SET k {'v' * 7_000}"
+    crash_before_reply(rig, client := connect(rig), piece)
+    client.begin("EXEC")
+    rig.run(1)
+    client.leave()
+    rig.restart()
+    assert rig.connect().call(f"{piece}; EXEC")[0] == "UNKNOWN"
+    assert rig.connect().call("GET n") == [b"1"]
+
+
 @pytest.mark.parametrize(("is_read", "reply"), [(False, "UNKNOWN"), (True, 2)])
 def test_late_reply_that_is_not_read_counts_as_a_timeout(is_read, reply):
     rig = Rig()

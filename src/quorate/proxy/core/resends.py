@@ -51,8 +51,8 @@ class FirstWrites:
     ) -> None:
         self.profile = profile
         self.commands = run
-        if source.waiting:
-            # A transaction that did not fit into the run has already left the input.
+        if source.waiting or transaction.commands:
+            # A transaction that is incomplete or did not fit into the run has left the input.
             queued = [] if run is transaction.commands else transaction.commands
             self.commands = run + queued + source.peek(MAX_COMPARED_COMMANDS)
         self._may_continue = not source.is_between_commands
