@@ -153,3 +153,15 @@ def test_unsent_elements_of_a_client_that_resets_are_reported_as_lost(pops, left
     worker.leave()
     rig.run(0.2)
     assert (other.call("LLEN l"), rig.metric("lost_elements_total")) == ([left], lost)
+
+
+def test_unsent_keepalive_is_not_taken_for_a_lost_element():
+    rig = Rig()
+    worker = rig.connect("redis-py 8.0.0")
+    worker.call("HELLO 3; RPUSH l a")
+    assert worker.call("LPOP l") == [b"a"]
+    rig.crash()
+    worker.begin("ZREM unacked_index t")
+    rig.until(worker.unsent_bytes)
+    worker.leave()
+    assert rig.metric("lost_elements_total") == 0

@@ -166,6 +166,8 @@ class ClientOutput:
         """Closes the records of the replies that the kernel has accepted, or that were dropped."""
         if self._last_pop is not None and not self.unsent_bytes:
             self._last_pop = None
+        if self._stalled_ends[1] and not self.unsent_bytes:
+            self._stalled_ends = (0, 0)  # or an unsent keepalive would look like a part of them
         if self._unsent_records:
             sent_bytes = self._flushed_bytes + self._part_bytes - self.unsent_bytes
             while self._unsent_records and self._unsent_records[0][0] <= sent_bytes:
