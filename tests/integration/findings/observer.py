@@ -43,8 +43,12 @@ class Observer:
 
     def sees(self, name):
         """Waits for a finding, and returns what `explain` prints."""
-        eventually(lambda: self._open_in_log(name) > 0, f"the log reports {name}")
-        assert self._metric(name) == 1
+
+        def has_begun():
+            # The log lags by one check, so it may still show an earlier case that has ended.
+            return self._open_in_log(name) > 0 and self._metric(name) == 1
+
+        eventually(has_begun, f"the log and the metric report {name}")
         explained = self.run("explain").stdout
         assert name in explained
         assert "nothing is wrong" not in explained
