@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import itertools
 import os
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
@@ -53,9 +54,11 @@ async def redis_py_locks(proxy: str, count: int) -> AsyncIterator[CountLost]:
     async def renew(number: int) -> None:
         await asyncio.sleep(LEASE_S / 3 * (number + 1) / count)
         while not asyncio.current_task().cancelling():  # redis-py can swallow a cancellation
+            # The period counts from the attempt's start, so a slow failure leaves time for another.
+            next_s = time.perf_counter() + LEASE_S / 3
             with contextlib.suppress(redis.RedisError):
                 await locks[number].reacquire()
-            await asyncio.sleep(LEASE_S / 3)
+            await asyncio.sleep(next_s - time.perf_counter())
 
     async def count_lost() -> int:
         return count - await clients[0].exists(*(lock.name for lock in locks))
