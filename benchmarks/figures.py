@@ -195,8 +195,9 @@ def cost(figures: Cells) -> Cells:
         "Sidekiq": ratio("Sidekiq vs. Redis"),
         "BullMQ, 32 jobs at a time": ratio("BullMQ with concurrency 32 vs. Redis"),
         "RQ": ratio("RQ vs. Redis"),
+        "Celery": ratio("Celery with default settings and its own transport vs. Redis"),
         "Celery with **Quorate's own batching transport**, `quorate.celery`": ratio(
-            "Celery vs. Redis"
+            "Celery with default settings vs. Redis"
         ),
     }
     return {(title, "Quorate's throughput / Redis's"): cell for title, cell in ratios.items()}
