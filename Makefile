@@ -206,7 +206,7 @@ bench-jobs: $(COMPILED) $(JOBS_INSTALLED) $(REDIS) $(POSTGRES)  ## benchmark six
 	$(RUN) benchmarks.speed.worker_faults
 	$(RUN) benchmarks.speed.message_faults
 
-figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS) $(POSTGRES)  ## measure and update the figures in the manual and the README (about two hours)
+figures: $(COMPILED) $(PEERS_INSTALLED) $(JOBS_INSTALLED) $(REDIS) $(POSTGRES)  ## measure and update the figures in the manual and the README (two to three hours)
 	$(RUN) benchmarks.figures
 
 ##@ Build and generate
