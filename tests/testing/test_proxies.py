@@ -161,3 +161,19 @@ async def test_one_proxy_for_each_direction():
         *proxies.one_way([TWO, THREE], [ONE]),
     }
     await proxies.close()
+
+
+async def test_disconnect_closes_a_connection_that_was_just_accepted():
+    class HastyProxy(Proxy):
+        def _accept(self, reader, writer):
+            WRITERS.append(writer)  # otherwise the garbage collector would close it
+            super()._accept(reader, writer)
+            self.disconnect()
+
+    proxy = HastyProxy("127.0.0.1:0")
+    await proxy.open()
+    try:
+        reader, _ = await connect(proxy)
+        await wait_until_closed(reader)
+    finally:
+        await proxy.close()
