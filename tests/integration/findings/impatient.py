@@ -5,14 +5,19 @@
 The real delays are tested in memory, and by `test_ordinary_life_raises_no_alarm`.
 """
 
+import functools
+import os
 import runpy
 import sys
 
 from quorate.node.findings.cluster import CATCH_UP_S
 from quorate.node.findings.definition import Finding
 from quorate.node.monitoring import load
+from quorate.server.life import running_node
 
 DELAY_S = 3
+SYNCS_ON_LOOP = "SYNCS_ON_LOOP"
+"""With this environment variable, a node never finds its disk slow enough to use a thread."""
 
 
 def main():
@@ -24,6 +29,8 @@ def main():
 
     Finding.delay_of = delay_of
     load.WINDOW_US = (DELAY_S - 1) * 1_000_000
+    if SYNCS_ON_LOOP in os.environ:
+        running_node.LogWriter = functools.partial(running_node.LogWriter, clock=lambda: 0.0)
     runpy.run_module(sys.argv.pop(1), run_name="__main__", alter_sys=True)
 
 

@@ -7,6 +7,7 @@ import threading
 import pytest
 import redis
 from tests.integration.faulty_machines import FaultyMachines, connect, observe, set_disk
+from tests.integration.findings.impatient import SYNCS_ON_LOOP
 from tests.integration.findings.observer import Observer, impatient
 from tests.support.cluster import PATIENT_FOLLOWERS
 from tests.support.eventually import HANG_S, eventually
@@ -23,7 +24,8 @@ def wait_until_well(machine):
 
 
 @pytest.mark.real_timeouts
-def test_lines_that_are_slow_or_cut(tmp_path):
+def test_lines_that_are_slow_or_cut(tmp_path, monkeypatch):
+    monkeypatch.setenv(SYNCS_ON_LOOP, "1")  # on a busy machine, syncs would stay in a thread
     with FaultyMachines(tmp_path) as machines:
         leader, one, other = machines.start()
         machines.change_line(leader, one, lambda proxy: setattr(proxy, "delay_s", 1.6))
@@ -38,18 +40,10 @@ def test_lines_that_are_slow_or_cut(tmp_path):
 
         wait_until_well(leader)
 
-        # The disk was quick, so the sync hangs on the event loop, and the node can only log it.
+        # The sync hangs on the event loop, so the node can only log it.
+        set_disk(one, sync_delay_s=HANG_S)
         with connect(leader) as client:
-
-            def is_silent():
-                set_disk(one)
-                for _ in range(200):
-                    client.call("INCR", "n")
-                set_disk(one, sync_delay_s=HANG_S)
-                client.call("INCR", "n")
-                return one.status(timeout_s=3) is None
-
-            eventually(is_silent, "the node hangs")
+            client.call("INCR", "n")
         assert "its disk does not hang" in observe(leader).sees("follower-silent")
         observe(leader).sees("no-spare-voter")
         eventually(lambda: "finding disk-hangs: " in one.log, "the node logs the hang")
