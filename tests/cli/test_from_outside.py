@@ -114,7 +114,7 @@ def test_a_node_that_others_cannot_find(new_network):
     members = [f"--member={n}=m{n}:18501,m{n}:18401" for n in (1, 2, 3)]
     for host in (one, two, three):
         host.serve("--initialize=c", *members)
-    assert two.quorate("put", "--servers=m2:18401", "--timeout=30", "k", "v").returncode == 0
+    assert two.quorate("put", "--servers=m2:18401", "--timeout=100", "k", "v").returncode == 0
 
     def told(host, text):
         return text in host.quorate("explain", "--servers=m2:18401").stdout

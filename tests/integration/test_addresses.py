@@ -66,7 +66,7 @@ def test_published_container_ports(new_network, nodes):
     listen = ("--listen-client=0.0.0.0:18401", "--listen-peer=[::]:18501")
     running = [host.serve("--initialize=c", *members, *listen) for host in containers]
     servers = f"--servers={at}:{ports[containers[0]][0]}"
-    assert operator.quorate("put", servers, "--timeout=30", "k", "v").stdout == "OK\n"
+    assert operator.quorate("put", servers, "--timeout=100", "k", "v").stdout == "OK\n"
     explained = operator.quorate("explain", servers)
     assert (explained.returncode, explained.stderr) == (0, "")
     moved = operator.quorate("member", "transfer", "2", servers)

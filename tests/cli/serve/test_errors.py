@@ -8,7 +8,7 @@ import sys
 import pytest
 import redis
 from tests.support.cluster import SteadyCluster
-from tests.support.eventually import eventually
+from tests.support.eventually import HANG_S, eventually
 from tests.support.running import error_of, quorate
 
 from quorate.compilation import advice_on_speed
@@ -239,7 +239,7 @@ def test_python_without_assertions(node):
     ended = subprocess.run(
         [sys.executable, "-O", "-m", "quorate.cli", *node.arguments, "--initialize=c"],
         capture_output=True,
-        timeout=30,
+        timeout=HANG_S,
         check=False,
     )
     assert ended.returncode == 1

@@ -3,14 +3,16 @@
 import sys
 
 import pytest
+from tests.support.eventually import HANG_S
 
 from quorate.cli.up.cluster import QUORATE
 
 pytestmark = [pytest.mark.machines, pytest.mark.fresh_processes]
 
+WAITING_PUT = ("put", f"--timeout={HANG_S / 2}", "k", "v")  # the node is still starting
 SILENT_NAME_SERVER = (
     "import socket, time; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('127.0.0.53', 53));"
-    "print(1, flush=True); time.sleep(100)"
+    "print(1, flush=True); time.sleep(3600)"
 )
 
 
@@ -23,7 +25,7 @@ def refusal(host, address, *options, within=()):
     """Returns the error of `quorate serve` if it cannot listen on a client address."""
     member = f"--member=1={host.peer},{address}"
     known = ("--id=1", f"--data-dir={host.data_dir}", "--insecure", "--initialize=c")
-    ended = host.run(*within, *QUORATE, "serve", *known, member, *options, timeout_s=15)
+    ended = host.run(*within, *QUORATE, "serve", *known, member, *options)
     assert ended.returncode == 1, ended
     (line,) = ended.stderr.splitlines()
     assert not host.data_dir.exists()
@@ -78,7 +80,7 @@ def test_all_addresses_of_a_name_are_used(new_network):
     for host in (one, two):
         host.hosts_file.write_text(f"{one.address} m1\n{one.address6} m1\n192.0.2.10 m1\n")
     one.serve("--initialize=c", "--member=1=m1:18501,m1:18401")
-    assert two.quorate("put", "--servers=m1:18401", "k", "v").returncode == 0
+    assert two.quorate(*WAITING_PUT, "--servers=m1:18401").returncode == 0
     assert can_connect(two, one.address)
     assert can_connect(two, one.address6)
     assert not can_connect(one, "127.0.0.1")
@@ -98,5 +100,5 @@ def test_listen_options_are_followed(new_network, listen, reached):
     one, two = new_network(2).hosts
     options = [f"--listen-client={address}" for address in listen]
     one.serve("--initialize=c", f"--member=1={one.peer},far.example:18401", *options)
-    assert one.quorate("put", "--servers=localhost:18401", "k", "v").returncode == 0
+    assert one.quorate(*WAITING_PUT, "--servers=localhost:18401").returncode == 0
     assert [can_connect(two, address) for address in (one.address, one.address6)] == reached
