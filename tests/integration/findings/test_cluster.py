@@ -90,8 +90,9 @@ def test_long_command(start_cluster):
         client.call("CONFIG", "SET", "max-work-ms", 14_000)  # a fast CPU needs under half of it
         client.send(encode_command("EVAL", "while true do end", 1, "queue"))
         assert "'queue' has been running for" in observer.sees("long-command")
-        client.socket.settimeout(None)  # the script is limited by its work, not by time
-        client.reply()
+        # The script is limited by its work, not by time, and may outlast its command's timeout.
+        node = cluster.leader()
+        eventually(lambda: not cluster.status(node).running_ms, "it ends", timeout_s=4 * HANG_S)
         observer.sees_end("long-command")
 
 

@@ -154,11 +154,14 @@ def test_repeated_refusals_are_logged_once(shared_cluster, hello):
 class ConnectionFlood(Workers):
     """Opens connections to a node's peer port that send nothing, until the context is left.
 
+    It keeps the port's backlog filled, but goes only as fast as the node closes the connections. On
+    a busy machine, a longer backlog would delay a member's hello beyond its timeout.
+
     Attributes:
         count: how many connections there were.
     """
 
-    MAX_OPEN = 500
+    MAX_OPEN = 200
 
     def __init__(self, cluster, node):
         self.count = 0
@@ -174,7 +177,9 @@ class ConnectionFlood(Workers):
                 connections.append(stack.enter_context(connection))
                 self.count += 1
                 if len(connections) > self.MAX_OPEN:
-                    connections.popleft().close()
+                    with connections.popleft() as oldest, contextlib.suppress(ConnectionError):
+                        while oldest.recv(4096):
+                            pass
 
 
 def links_of(cluster):
