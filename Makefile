@@ -46,21 +46,23 @@ GROUPS := --dist loadgroup --no-loadscope-reorder
 PYTEST := $(RUN) pytest --quiet
 IN_PROCESS := $(PYTEST) -n logical --dist worksteal
 # Tests with real processes spend much of their time waiting, so there are more workers than cores.
-WITH_PROCESSES := $(PYTEST) -n 5 $(GROUPS)
+WITH_PROCESSES := $(PYTEST) -n 4 $(GROUPS)
 PROCESSES := (processes or machines)
 # A test with a condition for skipping it needs something that a fresh machine may lack.
 QUICK := (not long and not skipif and not soak and (smoke or not $(PROCESSES)))
 NOT_QUICK := not $(QUICK) and not soak
 NIGHT := --hypothesis-profile=night --processor-seconds 1800
 # CI runs these on both builds: the recorded logs, the Lua that C replaces, whole clusters, and
-# limits that differ between the builds.
+# limits that differ between the builds. Only the compiled core also restarts after each entry.
 BOTH_BUILDS := tests/replica/test_recorded_logs.py tests/kv/lua tests/integration/test_snapshots.py \
     tests/integration/clients/test_redis_clients.py tests/proxy/test_server.py \
     tests/node/connections/test_bad_input.py
+# These take minutes, so only the soak repeats them with the lowest versions.
+SLOW_CELERY_FILES := $(patsubst %,tests/client/test_celery_%.py,leases reserve timeouts workers)
 LOWEST_FILES := tests/codec tests/wire tests/storage/test_store.py tests/cli/test_main.py tests/cli/test_operations.py \
     tests/cli/serve/test_options.py tests/cli/cluster/test_cert.py tests/cli/cluster/test_status.py \
     tests/client/test_clerk_shells.py tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py \
-    tests/server/peers/test_sending.py $(wildcard tests/client/test_celery*.py)
+    tests/server/peers/test_sending.py $(filter-out $(SLOW_CELERY_FILES),$(wildcard tests/client/test_celery*.py))
 
 # Tests start hundreds of processes. Without cached bytecode, each would compile all modules.
 unexport PYTHONDONTWRITEBYTECODE
@@ -122,7 +124,8 @@ test-compiled: $(INSTALLED) $(COMPILED)  ## run all tests without real servers o
 
 test-interpreted: $(INSTALLED)  ## run the planted bugs, interpreted servers, and the tests in which the two builds could differ
 	$(PYTEST) -n 3 $(GROUPS) -m "$(NOT_QUICK) and (interpreted or processes and not long and not serial)"
-	$(PYTEST) -n 3 $(GROUPS) -m "$(NOT_QUICK) and not interpreted" $(BOTH_BUILDS)
+	$(PYTEST) -n 3 $(GROUPS) -m "$(NOT_QUICK) and not interpreted" $(BOTH_BUILDS) \
+	    -k "not (same_digests and restarting)"
 
 test-processes:  ## run all tests with real servers, which are compiled after `make compile`
 	$(MAKE) test-processes-concurrent
@@ -140,7 +143,7 @@ test-namespaces: $(INSTALLED)  ## run only those tests of test-processes that us
 
 # In redis-py 5.0.0, `close` leaves the connections of the pool open.
 test-lowest-versions: $(LOWEST_INSTALLED)  ## run some tests with the oldest dependencies that pyproject.toml allows
-	$(LOWEST_VENV)/bin/python -m pytest --quiet -n 5 $(GROUPS) -m "not machines and not soak" $(LOWEST_FILES)
+	$(LOWEST_VENV)/bin/python -m pytest --quiet -n 4 $(GROUPS) -m "not machines and not soak" $(LOWEST_FILES)
 	$(LOWEST_VENV)/bin/python -m pytest --quiet -n 2 $(GROUPS) -m "not long and not machines and not soak" \
 	    -k "not (test_close and Redis)" tests/client/test_all_clients.py tests/client/test_quorate_redis.py
 
@@ -157,9 +160,9 @@ test-remaining: $(INSTALLED)  ## run all that `make test` leaves out, except the
 
 ##@ Search for bugs, and for gaps in the tests
 
-.PHONY: soak soak-processes soak-interpreted soak-examples soak-seeds fuzz mutate coverage
+.PHONY: soak soak-processes soak-interpreted soak-examples soak-seeds soak-lowest-versions fuzz mutate coverage
 
-soak: soak-processes soak-interpreted soak-examples soak-seeds  ## test for hours, compiled: repetitions, large sizes, all planted bugs, many more examples
+soak: soak-processes soak-interpreted soak-examples soak-seeds soak-lowest-versions  ## test for hours, compiled: repetitions, large sizes, whole guides, all planted bugs, many more examples
 
 soak-processes: $(INSTALLED) $(COMPILED)
 	.ci/install-kubernetes
@@ -175,6 +178,9 @@ soak-examples: $(INSTALLED) $(COMPILED)
 
 soak-seeds: $(INSTALLED) $(COMPILED)
 	$(IN_PROCESS) -m "soak and not $(PROCESSES)"
+
+soak-lowest-versions: $(LOWEST_INSTALLED)
+	$(LOWEST_VENV)/bin/python -m pytest --quiet -n 4 $(GROUPS) -m "not machines and not soak" $(SLOW_CELERY_FILES)
 
 fuzz: $(FUZZ_INSTALLED)  ## run coverage-guided fuzzing (a minute per target)
 	$(FUZZ_VENV)/bin/python -m tests.fuzz --seconds $(FUZZ_SECONDS)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.processes
 def test_each_fault_once(tmp_path):
     ended = subprocess.run(

@@ -60,7 +60,9 @@ def is_short(level, settings):
     return level < 5 or settings == "crowded" or (level, settings) == (LEVELS.offered, "small")
 
 
-@pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "restarts", [False, pytest.param(True, marks=pytest.mark.long)], ids=["running", "restarting"]
+)
 @pytest.mark.parametrize(
     ("level", "settings"),
     [

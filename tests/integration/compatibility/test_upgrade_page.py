@@ -19,7 +19,7 @@ from tests.support.machines import Machines
 from quorate import Clerk
 from quorate.wire.announcement import LEVELS
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.soak]
 
 
 def test_the_steps_and_both_ways_back(tmp_path, machines, previous, previous_python):

@@ -54,6 +54,7 @@ def take_new_snapshot(client):
 
 
 @needs_prlimit
+@pytest.mark.soak
 def test_a_full_cluster_that_uses_its_reserve_survives_a_snapshot_install(tmp_path):
     """The follower once kept its old data during the install. Two copies do not fit here."""
     memory, value = 384 * 2**20, b"v" * 900_000

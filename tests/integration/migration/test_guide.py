@@ -24,7 +24,7 @@ from tests.transfer.contents import keys_of_server, replicated_part
 from tests.transfer.sample_data import DATABASES, fill
 from tests.transfer.test_rdb_of_servers import BUILD
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.soak]
 
 SHOP = {"username": "shop", "password": "of-shop"}
 SENTINEL_LOGIN = {"password": "of-sentinel"}
@@ -211,12 +211,7 @@ def move_back(site, guide, server, appendonly):
 
 
 @pytest.mark.parametrize(
-    ("server", "appendonly"),
-    [
-        ("redis-7.4", "yes"),
-        pytest.param("redis-7.4", "no", marks=pytest.mark.soak),
-        pytest.param("valkey-9.1", "yes", marks=pytest.mark.soak),
-    ],
+    ("server", "appendonly"), [("redis-7.4", "yes"), ("redis-7.4", "no"), ("valkey-9.1", "yes")]
 )
 def test_there_and_back_again(tmp_path, server, appendonly):
     programs = BUILD / server.split("-")[0] / "bin"
