@@ -47,6 +47,7 @@ PYTEST := $(RUN) pytest --quiet
 IN_PROCESS := $(PYTEST) -n logical --dist worksteal
 # Tests with real processes spend much of their time waiting, so there are more workers than cores.
 WITH_PROCESSES := $(PYTEST) -n 4 $(GROUPS)
+WITH_LOWEST := $(LOWEST_VENV)/bin/python -m pytest --quiet -n 4 $(GROUPS) -m "not machines and not soak"
 PROCESSES := (processes or machines)
 # A test with a condition for skipping it needs something that a fresh machine may lack.
 QUICK := (not long and not skipif and not soak and (smoke or not $(PROCESSES)))
@@ -143,7 +144,7 @@ test-namespaces: $(INSTALLED)  ## run only those tests of test-processes that us
 
 # In redis-py 5.0.0, `close` leaves the connections of the pool open.
 test-lowest-versions: $(LOWEST_INSTALLED)  ## run some tests with the oldest dependencies that pyproject.toml allows
-	$(LOWEST_VENV)/bin/python -m pytest --quiet -n 4 $(GROUPS) -m "not machines and not soak" $(LOWEST_FILES)
+	$(WITH_LOWEST) $(LOWEST_FILES)
 	$(LOWEST_VENV)/bin/python -m pytest --quiet -n 2 $(GROUPS) -m "not long and not machines and not soak" \
 	    -k "not (test_close and Redis)" tests/client/test_all_clients.py tests/client/test_quorate_redis.py
 
@@ -180,7 +181,7 @@ soak-seeds: $(INSTALLED) $(COMPILED)
 	$(IN_PROCESS) -m "soak and not $(PROCESSES)"
 
 soak-lowest-versions: $(LOWEST_INSTALLED)
-	$(LOWEST_VENV)/bin/python -m pytest --quiet -n 4 $(GROUPS) -m "not machines and not soak" $(SLOW_CELERY_FILES)
+	$(WITH_LOWEST) $(SLOW_CELERY_FILES)
 
 fuzz: $(FUZZ_INSTALLED)  ## run coverage-guided fuzzing (a minute per target)
 	$(FUZZ_VENV)/bin/python -m tests.fuzz --seconds $(FUZZ_SECONDS)

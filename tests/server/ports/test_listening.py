@@ -11,8 +11,8 @@ pytestmark = [pytest.mark.machines, pytest.mark.fresh_processes]
 
 WAITING_PUT = ("put", f"--timeout={HANG_S / 2}", "k", "v")  # the node is still starting
 SILENT_NAME_SERVER = (
-    "import socket, time; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('127.0.0.53', 53));"
-    "print(1, flush=True); time.sleep(3600)"
+    "import signal, socket; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('127.0.0.53', 53));"
+    "print(1, flush=True); signal.pause()"
 )
 
 
