@@ -13,7 +13,7 @@ resources:
 images:
   - name: quorate
     newName: registry.example.com/quorate  # where you have pushed the image
-    newTag: 0.8.0
+    newTag: 0.9.0.dev0
 configMapGenerator:
   - name: quorate
     files:

@@ -25,7 +25,7 @@ spec:
                 secretKeyRef: {name: my-program, key: redis-url}
       initContainers:
         - name: quorate-proxy
-          image: registry.example.com/quorate:0.8.0
+          image: registry.example.com/quorate:0.9.0.dev0
           restartPolicy: Always  # a sidecar: starts before the application, and stops after it
           args:
             - proxy

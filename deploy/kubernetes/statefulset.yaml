@@ -52,7 +52,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quorate
-          image: quorate:0.8.0
+          image: quorate:0.9.0.dev0
           args:
             - serve
             - --config=/etc/quorate-config/quorate.toml
