@@ -26,7 +26,7 @@ pytestmark = [
     needs_kubernetes,
 ]
 
-OLD, NEW = "0.7.0", yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
+OLD, NEW = "0.8.0", yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
 MACHINES = [f"machine-{number}" for number in range(1, 6)]
 ROLLOUT_S = 1000
 """Longer than the hook's own deadline."""

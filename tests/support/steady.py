@@ -16,7 +16,7 @@ Only Raft's election timeout changes. Retries, findings and everything else that
 A busy machine really starves its nodes, so a steady node also omits the findings about slow CPUs,
 unless the environment variable `REPORTS_SLOWNESS` is set.
 
-This file is also the program that runs such a node. It uses only what all releases have in common.
+This file is also the program that runs such a node. It must also work with the last two releases.
 """
 
 # ruff: noqa: SLF001 - the product has no interface for changing a timeout while it runs
@@ -111,8 +111,7 @@ class _ElectionTimeout:
 
 
 def _make_nodes_steady(switch):
-    module = sys.modules.get("quorate.server.driver") or sys.modules["quorate.runtime.driver"]
-    driver_class = module.Driver  # the second path is that of releases before 0.3.0
+    driver_class = sys.modules["quorate.server.driver"].Driver
     real_start, real_link_changed = driver_class.start, driver_class.link_changed
     linked = set()
 
@@ -125,9 +124,8 @@ def _make_nodes_steady(switch):
         real_link_changed(driver, peer, up=up)
 
     driver_class.start, driver_class.link_changed = start, link_changed
-    findings = sys.modules.get("quorate.node.findings.load")  # earlier releases lack it
-    if findings is not None and REPORTS_SLOWNESS not in os.environ:
-        findings.START_PERCENT = 101
+    if REPORTS_SLOWNESS not in os.environ:
+        sys.modules["quorate.node.findings.load"].START_PERCENT = 101
 
 
 def _main():

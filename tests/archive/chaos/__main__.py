@@ -27,9 +27,10 @@ from tests.archive.chaos.observer import Observer
 from tests.archive.chaos.stores import open_place
 from tests.archive.chaos.writers import KINDS, STORY, Writers
 from tests.archive.stores import s3_server
-from tests.integration.compatibility.released import PREVIOUS, NoHistoryError, released_program
+from tests.integration.compatibility.released import PREVIOUS, NoHistoryError, released_python
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
+from tests.support.steady import steady
 
 from quorate.client.clerk.blocking import Clerk
 
@@ -59,7 +60,7 @@ def main(seconds, seed, store, moments):
     directory = Path(tempfile.mkdtemp(prefix="quorate-chaos-"))
     print(f"--seconds {seconds} --seed {seed} --store {store}; logs and data are in {directory}")
     try:
-        released = released_program(PREVIOUS)
+        released = steady(python=released_python(PREVIOUS))
     except NoHistoryError as error:
         raise click.ClickException(str(error)) from error
     with open_place(store, directory / "store") as place:

@@ -22,11 +22,10 @@ from pathlib import Path
 import redis
 from tests.integration.compatibility import celery_sample
 from tests.integration.compatibility.record_level_7 import succeed
-from tests.integration.compatibility.released import RELEASES, released_python
+from tests.integration.compatibility.released import RELEASES, released_program, released_python
 from tests.integration.compatibility.sample_nodes import SAMPLES, YEAR_2200_MS, Client
 from tests.support.eventually import eventually
 from tests.support.machines import Machines
-from tests.support.steady import steady
 
 CELERY_LEVEL = 7
 """Celery's workers need the channels of this level."""
@@ -135,7 +134,7 @@ def record(machines, python, level, folder):
     machines.wait_until_serving(nodes)
 
     def run(*arguments):
-        subprocess.run([*steady(python=python), *arguments, f"--servers={one.client}"], check=True)
+        subprocess.run([*machines.program, *arguments, f"--servers={one.client}"], check=True)
 
     if machines.leader(nodes) is not one:
         run("member", "transfer", "1")
@@ -167,7 +166,7 @@ def main(version):
     python = released_python(commit)
     with tempfile.TemporaryDirectory() as directory:
         folder = Path(directory)
-        with three_machines(folder, version, steady(python=python)) as machines:
+        with three_machines(folder, version, released_program(commit)) as machines:
             answers = record(machines, python, level, folder)
         (folder / "answers.json").write_text(json.dumps(answers))
         parts = [node.data_dir.relative_to(folder) for node in machines.all]

@@ -22,6 +22,7 @@ RELEASES = {
     "0.5.0": ("0fe276a8", 9),
     "0.6.0": ("a26e5158", 10),
     "0.7.0": ("5af06912", 10),
+    "0.8.0": ("56981451", 11),
 }
 """The commit and the highest level of each release. The data of all of them must open."""
 PREVIOUS, PREVIOUS_LEVEL = [*RELEASES.values()][-1]
@@ -69,8 +70,8 @@ def released_python(commit=COMMIT):
 
 
 def released_program(commit=COMMIT):
-    """The `quorate` command of the release; see `released_python`."""
-    return steady(python=released_python(commit))
+    """The `quorate` command of any release, with real timeouts; see `released_python`."""
+    return (*released_python(commit), "-m", "quorate.cli")
 
 
 def _unpack(commit, source):

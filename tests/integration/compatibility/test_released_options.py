@@ -32,14 +32,6 @@ for key in ConfigFile.__struct_fields__:
     print("configuration key", key)
 """
 
-_REMOVED = {
-    "quorate serve --preview-level",
-    "quorate serve QUORATE_PREVIEW_LEVEL",
-    "quorate up --preview-level",
-    "configuration key preview_level",
-}
-"""The upgrade notes name each of these."""
-
 
 def options_of(python):
     return set(subprocess.check_output([*python, "-c", _PRINT_OPTIONS], text=True).splitlines())
@@ -48,4 +40,4 @@ def options_of(python):
 def test_released_options_exist(previous_python):
     released = options_of(previous_python)
     assert "quorate serve --data-dir" in released
-    assert released - options_of([sys.executable]) <= _REMOVED
+    assert released - options_of([sys.executable]) == set()

@@ -2,6 +2,7 @@
 
 import pytest
 import redis
+from tests.integration.compatibility.released import RELEASES
 from tests.support.eventually import eventually
 from tests.support.steady import STEADY_QUORATE, steady
 
@@ -9,13 +10,14 @@ from quorate.wire.announcement import OLDEST_PEER_RELEASE
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
-RELEASE_0_6_0 = "a26e5158"
-TOO_OLD = "runs release 0.6.0, which is too old for release"
+OLD_RELEASE = [*RELEASES][-2]
+OLD_COMMIT, _ = RELEASES[OLD_RELEASE]
+TOO_OLD = f"runs release {OLD_RELEASE}, which is too old for release"
 WAY_FORWARD = f"upgrade node by node to {OLDEST_PEER_RELEASE} first, or stop all nodes"
 
 
 def test_old_nodes_are_rejected_until_all_are_stopped_and_upgraded(machines, python_of):
-    machines.program = steady(python=python_of(RELEASE_0_6_0))
+    machines.program = steady(python=python_of(OLD_COMMIT))
     nodes = machines.found(3)
     leader = machines.leader(nodes)
     check = ("upgrade", "--check", f"--servers={','.join(machines.servers)}")
