@@ -247,11 +247,11 @@ def test_a_node_that_is_too_old_stops_the_upgrade(node):
     cluster = SurveyedCluster()
     cluster.change(3, version=OLDEST_PEER_RELEASE)
     assert cluster.judge(node).is_safe
-    cluster.change(3, version="0.6.0")
+    cluster.change(3, version="0.7.0")
     verdict = cluster.judge(node)
     assert (verdict.step, verdict.members[2].state) == ("other-release", "is too old")
     (obstacle,) = verdict.obstacles
-    assert obstacle.startswith("node 3 runs release 0.6.0, which is too old for release 9.0.0: ")
+    assert obstacle.startswith("node 3 runs release 0.7.0, which is too old for release 9.0.0: ")
 
 
 def test_no_step_back_is_advised_but_it_can_be_asked_for():

@@ -70,7 +70,7 @@ def running(release: str, hello: Hello) -> Hello:
 
 @pytest.mark.parametrize(
     "release",
-    ["0.4.0", "0.6.0", "0.6.12", *(OLDEST_PEER_RELEASE + end for end in (".dev0", "a1", "rc1"))],
+    ["0.4.0", "0.7.0", "0.7.12", *(OLDEST_PEER_RELEASE + end for end in (".dev0", "a1", "rc1"))],
 )
 def test_a_release_before_the_previous_one_is_rejected_with_the_way_forward(release: str) -> None:
     assert refuse_reason(running("9.0.0", ME), running(release, THEM), **MET) == (

@@ -213,6 +213,7 @@ class Server(SimulatedServer):
             timer=cluster.timer,
             service=cluster.service,
         )
+        node.raft.allow_offers(are_allowed=cluster.has_offers)
         return MemoryDriver(node, store, self.clock, self._transmit)
 
     def _new_timing(self, _driver):
@@ -346,6 +347,8 @@ class Cluster(SimulatedCluster):
         memories: the bytes of memory that each node may use, by id; unknown by default.
         timer: ends the slices of long commands; without one, they do not pause.
         features: the features that all nodes announce.
+        has_offers: whether followers get commit offers. Without them, a follower always waits for
+            the leader's answer, as in a cluster of five.
         service: what the nodes replicate.
     """
 
@@ -363,10 +366,12 @@ class Cluster(SimulatedCluster):
         memories=None,
         timer=None,
         features=(),
+        has_offers=False,
         service=TABLE,
     ):
         self.service = service
         self.features = features
+        self.has_offers = has_offers
         self.memories = memories or {}
         self.timer = timer
         self.node_settings = NodeSettings(

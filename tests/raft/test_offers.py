@@ -9,12 +9,12 @@ from quorate.raft.offers import MAX_OFFERED_AGE_MS, MAX_OFFERED_BYTES, SLOW_WRIT
 from quorate.raft.settings import Settings
 
 
-def serving(size=3, *, with_clients=(2,), old=()):
+def serving(size=3, *, with_clients=(2,), allows_offers=True):
     cluster = RaftCluster(size, settings=Settings())
     for node, server in cluster.servers.items():
         server.raft.want_commits(is_wanted=node in with_clients)
-        for peer in cluster.servers:
-            server.raft.peer_announced(peer, takes_offers=peer not in old)
+        if allows_offers:
+            server.raft.allow_offers()
     cluster.elect(1)
     cluster.propose(1)
     cluster.deliver()
@@ -45,10 +45,10 @@ def test_follower_commits_as_soon_as_both_copies_are_durable(last_disk):
 
 @pytest.mark.parametrize(
     "options",
-    [{"with_clients": ()}, {"size": 4}, {"size": 5}, {"old": (2,)}, {"old": (3,)}],
+    [{"with_clients": ()}, {"size": 4}, {"size": 5}, {"allows_offers": False}],
     ids=str,
 )
-def test_offers_need_clients_three_voters_and_the_feature(options):
+def test_offers_need_clients_three_voters_and_the_callers_consent(options):
     cluster = serving(**options)
     cluster.propose(1)
     assert offered_to(cluster) == []

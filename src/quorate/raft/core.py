@@ -352,9 +352,13 @@ class Raft(ServerState):
         self._quarantined_peers.clear()
         self._quarantined_peers.update(peers)
 
-    def peer_announced(self, peer: NodeId, *, takes_offers: bool) -> None:
-        """Records whether another server supports `offers`. Without this call it gets none."""
-        self._offers.is_supported_by[peer] = takes_offers
+    def allow_offers(self, *, are_allowed: bool = True) -> None:
+        """Turns commit offers on or off (`offers`). They are off at first.
+
+        If any server allows them, the callers of all servers must request a new index in each new
+        term for the reads that still wait.
+        """
+        self._offers.are_allowed = are_allowed
 
     def link_changed(self, peer: NodeId, *, up: bool, now: int) -> None:
         """Records that the connection to a server was made or lost. Safety never depends on it.

@@ -224,7 +224,7 @@ class ForwardAnswer(msgspec.Struct, frozen=True, array_like=True, tag=10, gc=Fal
 class ForwardPlaced(msgspec.Struct, frozen=True, array_like=True, tag=19, gc=False):
     """The leader has appended the `Forward` with `forward_id` at `index`, and answers it later.
 
-    Only servers with the feature `commit-offers` get it. It has no answer, and `id` is 0.
+    It has no answer, and `id` is 0.
     """
 
     id: Number
@@ -236,7 +236,7 @@ class ForwardPlaced(msgspec.Struct, frozen=True, array_like=True, tag=19, gc=Fal
 class CommitOffer(msgspec.Struct, frozen=True, array_like=True, tag=20, gc=False):
     """The entries up to `index` are committed once the receiver has stored them (`offers`).
 
-    Only servers with the feature `commit-offers` get it. It has no answer, and `id` is 0.
+    It has no answer, and `id` is 0.
     """
 
     id: Number

@@ -17,7 +17,7 @@ durable copies. No clock is involved.
 By the third rule, a read may wait for an entry that is not committed yet. So the leader offers only
 what is about to be committed anyway: nothing large, and nothing to a follower that lags. If the
 leader is replaced, the new log may never reach such a read index, and the read needs another one.
-Release 0.7.0 would not ask again, so there are no offers while any member lacks the feature.
+The caller has to ask (`replica.reads`), so a server makes offers only after `Raft.allow_offers`.
 """
 
 from typing import Final
@@ -40,11 +40,11 @@ class Offers:
     """The offers that one server makes or gets.
 
     Attributes:
-        is_supported_by: whether each server that has announced its features supports offers.
+        are_allowed: whether the caller can handle offers.
     """
 
     def __init__(self, me: NodeId, persistence: Persistence) -> None:
-        self.is_supported_by: dict[NodeId, bool] = {}
+        self.are_allowed = False
         self._me = me
         self._persistence = persistence
         self._log = persistence.log
@@ -55,15 +55,9 @@ class Offers:
 
     def are_possible_with(self, peer: NodeId, commit_index: int) -> bool:
         """Whether this server and another can commit by offers, if one of them leads."""
-        configuration = self._log.configuration
-        if (
-            not self.is_supported_by.get(peer, False)
-            or self._log.configuration_index > commit_index
-        ):
+        if not self.are_allowed or self._log.configuration_index > commit_index:
             return False
-        for member in configuration.members:
-            if not self.is_supported_by.get(member.id, True):
-                return False
+        configuration = self._log.configuration
         voters = configuration.voter_ids
         return configuration.majority == 2 and self._me in voters and peer in voters
 

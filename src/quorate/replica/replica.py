@@ -524,10 +524,6 @@ class Replica[QueryT, ResultT]:
         reports, self._peer_reports = self._peer_reports, {}
         return reports
 
-    def peer_announced(self, peer: NodeId, *, takes_offers: bool) -> None:
-        """Records whether another node supports commit offers."""
-        self._raft.peer_announced(peer, takes_offers=takes_offers)
-
     def link_changed(self, peer: NodeId, *, up: bool, now: int) -> None:
         """Reports that a connection with another node was made or lost."""
         self._raft.link_changed(peer, up=up, now=now)

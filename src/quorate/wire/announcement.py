@@ -81,20 +81,17 @@ LEVELS_WITHOUT_DRAFT = Levels(1, LEVELS.highest)
 COMPARISON = "replica-comparison"
 """The node compares its replica against each `ReplicaReport` (`cluster.comparison`)."""
 
-OFFERS = "commit-offers"
-"""The node sends and accepts `CommitOffer` and `ForwardPlaced` (`raft.offers`)."""
-
-FEATURES = ("pieces", COMPARISON, "clocks", OFFERS)
+FEATURES = (COMPARISON, "commit-offers")
 """The features of this release.
 
-Every accepted peer supports `pieces` (`wire.pieces`) and `clocks` (`wire.clock_message`), but
-release 0.7.0 uses them only with a node that announces them.
+Every accepted peer supports `commit-offers` (`raft.offers`), but release 0.8.0 makes no offers if a
+member does not announce the feature.
 """
 
 RELEASE_PREFIX = "release-"
 """A node announces this prefix plus its version as a feature."""
 
-OLDEST_PEER_RELEASE = "0.7.0"
+OLDEST_PEER_RELEASE = "0.8.0"
 """The oldest release whose nodes can be in one cluster with this release: the previous one."""
 
 

@@ -1,6 +1,6 @@
 """`QUORATE.DIRECT`: whether a node answers as quickly as the leader."""
 
-from itertools import permutations
+from tests.node.memory_cluster import Cluster
 
 from quorate.simulator.cluster import SECOND_US
 
@@ -13,12 +13,15 @@ def direct(cluster, server):
     return reply
 
 
-def test_all_of_three_voters_answer_directly(cluster):
-    """Followers do so only once their peers have announced that they support offers."""
-    assert [direct(cluster, server) for server in cluster.followers] == [0, 0]
-    for server, peer in permutations(cluster.up, 2):
-        server.node.replica.peer_announced(peer.id, takes_offers=True)
+def test_all_of_three_voters_answer_directly(levels):
+    cluster = Cluster(levels=levels, has_offers=True)
+    cluster.run_until_led()
+    cluster.settle()
     assert [direct(cluster, server) for server in cluster.up] == [1, 1, 1]
+
+
+def test_followers_without_commit_offers_do_not(cluster):
+    assert [direct(cluster, server) for server in cluster.followers] == [0, 0]
 
 
 def test_a_node_without_a_majority_does_not(cluster):

@@ -38,7 +38,7 @@ def reboot_all(cluster):
 
 def start(wait_us=WAIT):
     """Returns a cluster, and the follower that it prefers."""
-    cluster = Cluster(features=FEATURES)
+    cluster = Cluster(features=FEATURES, has_offers=True)
     cluster.node_settings = replace(cluster.node_settings, preference_wait_us=wait_us)
     reboot_all(cluster)
     preferred = cluster.followers[0]

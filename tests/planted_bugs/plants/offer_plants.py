@@ -26,7 +26,7 @@ def offer_used_in_another_term(patches):
 
 
 def offers_among_five(patches):
-    def are_possible_with(self, peer, commit_index):
-        return peer in self.is_supported_by and self._log.configuration_index <= commit_index
+    def are_possible_with(self, _peer, commit_index):
+        return self.are_allowed and self._log.configuration_index <= commit_index
 
     patches.setattr(Offers, "are_possible_with", are_possible_with)

@@ -9,7 +9,6 @@ from typing import NamedTuple
 
 import msgspec
 from tests.raft.cluster import Disk
-from tests.raft.exploration.properties import NODES
 
 from quorate.raft.configuration import Member
 from quorate.raft.core import Raft
@@ -160,8 +159,7 @@ class Server:
         )
         if self.has_clients:
             self.raft.want_commits(is_wanted=True)
-            for node in NODES:
-                self.raft.peer_announced(node, takes_offers=True)
+            self.raft.allow_offers()
 
     def time_out(self):
         if not self.raft.is_leader:

@@ -135,8 +135,6 @@ class KvServer:
             info=NodeInfo(started_ms=clock.unix_ms),
         )
         """The production node. Tests may inspect it but must not modify it."""
-        for server in range(len(ends)):
-            self.node.replica.peer_announced(node_id(server), takes_offers=True)
         self._driver = MemoryDriver(self.node, store, clock, self.peers.send)
         self._schedule_turn()
 

@@ -17,7 +17,7 @@ from quorate.node.upkeep.preferred_leader import PreferredLeader
 from quorate.node.upkeep.serving import Serving
 from quorate.protocol.levels import Since
 from quorate.raft.ready import Envelope
-from quorate.wire.announcement import COMPARISON, OFFERS
+from quorate.wire.announcement import COMPARISON
 from quorate.wire.peer_hello import Hello
 
 
@@ -45,7 +45,6 @@ class ClusterUpkeep(NodePart):
         self._level.dates.read(hello.sender, hello.date_ms, now)
         self._level.dates.read(self._raft.me, date_ms, now)
         self._comparer.announced(hello.sender, takes_reports=COMPARISON in hello.features)
-        self.parts.replica.peer_announced(hello.sender, takes_offers=OFFERS in hello.features)
         self._compare_clocks(now)
 
     def take_event(self, event: Event, _now: int) -> None:

@@ -204,7 +204,6 @@ class SimulatedServer:
         else:
             for other in self._others:
                 self.node.comparer.announced(other, takes_reports=True)
-                self.node.replica.peer_announced(other, takes_offers=True)
             self._notify_peers(up=True)
         timing.schedule_turn()
 
