@@ -103,10 +103,10 @@ class ComparisonReport(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_quarantined: bool
     verdict: MajorityVerdict | None
     """Set if a majority that includes the sender has outvoted the receiver."""
-    adoption: Adoption | None = None
-    """The choice from which the sender's state descends; None if its release cannot adopt."""
-    awaits_adoption: bool = False
-    offers_state: bool = False
+    adoption: Adoption
+    """The choice from which the sender's state descends."""
+    awaits_adoption: bool
+    offers_state: bool
     """Whether the sender may serve, and has taken a snapshot of its state as the leader."""
 
 
@@ -318,7 +318,7 @@ class Comparer:
             self._disputes.forget(node)
 
     def _take_report(self, node: NodeId, report: ComparisonReport, now: int) -> None:
-        if report.adoption not in {None, self._adoption}:  # one of the states is being replaced
+        if report.adoption != self._adoption:  # one of the states is being replaced
             report = msgspec.structs.replace(report, checksums=b"", round=None, verdict=None)
         peer = self._peers.get(node)
         if peer is not None and peer.report.data_id != report.data_id:
@@ -385,7 +385,7 @@ class Comparer:
         """Sets `reason_to_adopt`, `is_class_stopped` and `offered`, and prepares an offer."""
         raft, own, configuration = self._raft, self._adoption, self._raft.configuration
         reports = {node: peer.report for node, peer in self._peers.items()}
-        adoptions = [own, *(each.adoption for each in reports.values() if each.adoption)]
+        adoptions = [own, *(each.adoption for each in reports.values())]
         if (latest := max(adoptions)) > own:
             self.reason_to_adopt = f"it has yet to copy the adopted state of node {latest.node}"
             self.is_class_stopped = False
@@ -408,8 +408,7 @@ class Comparer:
         self.is_class_stopped = bool(waiting) and len(voters - waiting) < configuration.majority
         if not waiting:  # from then on, each leader hands over when it stops
             self._serving_leader = raft.leader or self._serving_leader
-        # A node of an earlier release would neither stop nor adopt a state.
-        if quarantine is None and all(each.adoption for each in reports.values()):
+        if quarantine is None:
             if subject := self._find_hopeless(now, voters, waiting):
                 leader = f"; node {self._serving_leader} led" if self._serving_leader else ""
                 where = f"{subject.kind} differ at index {subject.entry}{leader}"

@@ -12,11 +12,12 @@ from quorate.kv.formats import short_writes
 from quorate.protocol.status import DifferenceStatus
 from quorate.raft.messages import ReplicaReport
 from quorate.replica.settings import SnapshotSettings
+from quorate.storage.identity import Adoption
 from quorate.wire.announcement import FEATURES, LEVELS, Levels
 
 
 def start(size=3, *, features=FEATURES, **options):
-    cluster = Cluster(size, features=features, **options)
+    cluster = Cluster(size, features=features, has_offers=True, **options)
     cluster.run_until_led()
     cluster.run(SECOND)
     return cluster
@@ -255,7 +256,10 @@ def test_a_verdict_on_a_former_data_directory_is_ignored():
     cluster = start()
     server = cluster.followers[0]
     verdict = MajorityVerdict("former", DifferenceStatus("replies", 1, (cluster.leader.id,)))
-    report = ComparisonReport("data", 1, 0, b"", 0, None, is_quarantined=False, verdict=verdict)
+    healthy = {"is_quarantined": False, "awaits_adoption": False, "offers_state": False}
+    report = ComparisonReport(
+        "data", 1, 0, b"", 0, None, verdict=verdict, adoption=Adoption(), **healthy
+    )
     cluster.loses = lambda packet: isinstance(packet.message, ReplicaReport)
     server.receive(Packet(cluster.leader.id, server.id, ReplicaReport(0, 0, encode_report(report))))
     cluster.run(SECOND)
