@@ -4,6 +4,7 @@ import msgspec
 import pytest
 from tests.client.pipelines.memory_driver import SETTINGS, Driver, crash_all, started
 from tests.node.memory_cluster import SECOND
+from tests.node.upkeep.test_levels import raise_level, restart_with
 
 from quorate import ClerkSettings, MessageGap, NotExecutedError, OutcomeUnknownError
 from quorate.client.core.engine.route import Profile
@@ -17,6 +18,8 @@ from quorate.client.core.pipelines.subscriber import (
 )
 from quorate.client.core.pipelines.waiting import slice_for
 from quorate.node.limits import NodeLimits
+from quorate.protocol.levels import Since
+from quorate.wire.announcement import LEVELS, Levels
 
 
 def once(driver, name, action):
@@ -195,6 +198,30 @@ def subscribed(cluster, **options):
     subscriber.submit("SUBSCRIBE a b")
     subscriber.receive(2)
     return subscriber
+
+
+@pytest.mark.parametrize("awaits_heartbeat", [False, True])
+def test_connection_from_before_the_level_was_raised_resumes_only_from_a_heartbeat(
+    awaits_heartbeat,
+):
+    """The node has rejected `QUORATE.FOLLOW`, so its confirmations contain no positions."""
+    cluster = started(levels=Levels(1, Since.MESSAGES - 1))
+    Driver(cluster).call("SET k v")
+    restart_with(cluster, LEVELS, LEVELS, LEVELS)
+    subscriber = SubscriberDriver(cluster)
+    subscriber.submit("SUBSCRIBE a")
+    assert "unknown command" in str(subscriber.receive(1))
+    raise_level(cluster)
+    subscriber.submit("SUBSCRIBE a")
+    subscriber.idle(2 * SECOND)
+    subscriber.submit("SUBSCRIBE b")
+    subscriber.receive(2)
+    if awaits_heartbeat:
+        subscriber.idle(2 * SECOND)
+    cluster.crash(subscriber.link.server)
+    subscriber.idle(5 * SECOND)
+    Driver(cluster, known=subscriber.known, seed=1).call("PUBLISH b 1")
+    assert isinstance(subscriber.receive(1)[0], list if awaits_heartbeat else MessageGap)
 
 
 def test_idle_subscriber_leaves_a_silent_node():

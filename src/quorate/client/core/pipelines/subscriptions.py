@@ -5,8 +5,7 @@ Every node applies the same messages in the same order. After `QUORATE.FOLLOW`, 
 position and the number of messages since then say exactly what the subscriber has received. The
 next node gets both and the confirmed subscriptions, and sends the messages that were missed.
 
-If no node has those messages any more, or the node was too old to report positions, there is a
-*gap*. The subscriptions then start afresh.
+If no node has those messages any more, there is a *gap*. The subscriptions then start afresh.
 
 A frozen or partitioned node is silent, just like a node that has no messages. A heartbeat tells
 them apart, because a node answers it only while it is in contact with a majority.
@@ -59,7 +58,6 @@ class Subscriptions:
         self.is_up_to_date = False
         """Whether the last reply brought a recent position, so that a move is safe; read-only."""
         self._connections = connections
-        self._has_positions = False  # whether the current node reports them
         self._position: bytes | None = None
         self._count = 0
         self._change: Words = []  # the command of the last confirmation
@@ -86,7 +84,7 @@ class Subscriptions:
         return commands
 
     def heartbeat(self) -> OwnCommand:
-        return OwnCommand([_POSITION if self._has_positions else b"PING"])
+        return OwnCommand([_POSITION])
 
     # ------------------------------------------------------------------ what a node sends
 
@@ -97,14 +95,16 @@ class Subscriptions:
     def note_reply(self, command: Words, value: Any, now: int) -> bool:
         """Handles a reply to the oldest unanswered command. Returns whether it is the last."""
         name, position, self.is_up_to_date = command[0], None, False
-        if name == _FOLLOW:
-            self._has_positions = not isinstance(value, ErrorReply)
-        elif isinstance(value, ErrorReply):
+        if isinstance(value, ErrorReply):
             self._note_rejection(command)
         elif name == _POSITION:
             position = value[1]
         elif name in SUBSCRIPTION_COMMANDS:
             position = value[3] if len(value) > 3 else None
+            if position is None and not self.is_moving:
+                # The node rejected `QUORATE.FOLLOW` before the feature level was raised. The
+                # position of the last heartbeat does not cover this change.
+                self._position = None
             if not self._confirm(command, value[1]):
                 self._note_position(position)
                 return False
@@ -113,7 +113,7 @@ class Subscriptions:
         if not self.is_moving and name != _FOLLOW:  # which a node accepts without a majority
             self._connections.node_answered(now)
             self.is_up_to_date = position is not None and now < self.heartbeat_at + PROMPT_US
-            if name != b"PING" or not self._has_positions:
+            if name != b"PING":
                 self.heartbeat_at = now + HEARTBEAT_US
         return True
 
