@@ -17,7 +17,6 @@ from quorate.admin.leader_client import LeaderClient
 from quorate.admin.members import check_new_node
 from quorate.admin.requests import Watch, addition, carry_out, member_of, removal
 from quorate.admin.survey import has_majority
-from quorate.protocol.replies import ErrorReply
 from quorate.protocol.status import MemberStatus, NodeStatus
 from quorate.wire.resp_limits import MIB
 
@@ -52,9 +51,6 @@ async def heal_member(
         _check_room(found, cluster)
         if member is not None:
             await _wait_for_others(leader, node)
-        # Checked last, because its error message advises starting with an empty directory.
-        await _check_supports_request(leader, server, found)
-        if member is not None:
             again = ",".join(dict.fromkeys((*leader.given, server, cluster.client_address)))
             role = " --learner" if is_learner else ""
             report(f"if this is interrupted, repeat it with --servers {again}{role}")
@@ -117,19 +113,6 @@ def _check_room(found: NodeStatus, cluster: NodeStatus) -> None:
         raise _refusal(
             f"node {found.id} keeps its old files, and needs {needed // MIB + 1} MiB for the new "
             f"ones, but its disk has {free // MIB} MiB left: free some space"
-        )
-
-
-async def _check_supports_request(leader: LeaderClient, server: str, found: NodeStatus) -> None:
-    """Checks that the node supports `HEAL`. While it is a member, it only replies `TRYAGAIN`."""
-    reply = await leader.ask_node(server, b"QUORATE.MEMBER", b"HEAL", found.data_id.encode())
-    if reply is None:
-        raise _refusal(f"node {found.id} has stopped answering at {server}: try again")
-    # A release without the request answers `ERR` or `NOTLEADER`.
-    if isinstance(reply, ErrorReply) and reply.code != "TRYAGAIN":
-        raise _refusal(
-            f"node {found.id} cannot be healed with this command ({reply.code} {reply.text}): "
-            "stop it, start it with --join on an empty directory, and run `quorate member rejoin`"
         )
 
 

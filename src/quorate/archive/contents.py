@@ -111,8 +111,8 @@ class ClockComparison:
         if time_ms := raft.time_ms(now):
             self._offsets[term] = date_ms - time_ms
         else:
-            # A leader running the first release does not send cluster time. Its last entry was
-            # created some time ago, so the smallest estimate is the most accurate.
+            # This follower has not heard the cluster time recently. The last entry was created
+            # some time ago, so the smallest estimate is the most accurate.
             self._offsets[term] = min(self._guess_ms, self._offsets.get(term, self._guess_ms))
         if len(self._offsets) > MAX_TERMS:
             del self._offsets[min(self._offsets)]

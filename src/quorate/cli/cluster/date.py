@@ -114,11 +114,6 @@ def _effects(by_ms: int, level: int) -> dict[str, str]:
 async def _status_with_date(leader: LeaderClient) -> NodeStatus:
     status = await leader.status()
     while True:
-        if not status.clocks:
-            raise CommandFailure(
-                f"node {status.id} leads, and its release does not report the cluster's Unix time: "
-                "upgrade the nodes first, as `quorate upgrade --check` says"
-            )
         if status.date_ms is not None or (status.level < Since.DATES and not status.is_replaying):
             return status
         status = await leader.status_after_pause(

@@ -5,7 +5,7 @@ the archive less often. A standby takes over if, after a wait, the archive still
 were committed before the wait. A writer that finds another node's uploads becomes a standby again.
 
 Two simultaneous writers do no harm, so no lease or lock is needed. The writer need not be the
-leader, because the leader may run a release without archive support.
+leader, because the leader may have been started without an archive.
 """
 
 import asyncio
