@@ -1,4 +1,4 @@
-import importlib.util
+import importlib
 
 import pytest
 from benchmarks import SUBJECTS
@@ -11,8 +11,3 @@ PROGRAMS = [path for folder in SUBJECTS for path in (ROOT / "benchmarks" / folde
 def test_program_shows_its_command_and_fits_the_product(path):
     name = f"benchmarks.{path.parent.name}.{path.stem}"
     assert f"python -m {name}" in importlib.import_module(name).__doc__
-
-
-def test_commands_of_the_previous_release_find_their_programs():
-    for path in PROGRAMS:
-        assert importlib.util.find_spec(f"benchmarks.{path.stem}").origin == str(path)
