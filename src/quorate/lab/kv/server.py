@@ -18,7 +18,7 @@ import msgspec
 from quorate.codec.batch import decode_batch
 from quorate.lab.environment.costs import Costs
 from quorate.lab.environment.network import ClientEnd
-from quorate.lab.environment.peer_calls import PeerCalls, node_id
+from quorate.lab.environment.peer_calls import PeerCalls
 from quorate.lab.environment.persister import Persister
 from quorate.lab.raft.server import SEGMENT_SIZE, WHOLE_SNAPSHOT, State, open_store
 from quorate.node.node import Node
