@@ -213,7 +213,7 @@ class Server(SimulatedServer):
             timer=cluster.timer,
             service=cluster.service,
         )
-        node.raft.allow_offers(are_allowed=cluster.has_offers)
+        node.replica.allow_offers(are_allowed=cluster.has_offers)
         return MemoryDriver(node, store, self.clock, self._transmit)
 
     def _new_timing(self, _driver):

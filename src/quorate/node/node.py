@@ -109,7 +109,7 @@ class Node:
             read_cpu_us=info.read_cpu_us,
         )
         self.raft = self.replica.raft
-        self.raft.allow_offers()
+        self.replica.allow_offers()
         if not has_keys:
             self.replica.guard = FailureGuard(self.raft, identity)
         self.parts = parts = NodeParts(self.replica, identity, settings, info, service, now)

@@ -524,6 +524,10 @@ class Replica[QueryT, ResultT]:
         reports, self._peer_reports = self._peer_reports, {}
         return reports
 
+    def allow_offers(self, *, are_allowed: bool = True) -> None:
+        """Turns commit offers on or off. The replica's reads work with both."""
+        self._raft.allow_offers(are_allowed=are_allowed)
+
     def link_changed(self, peer: NodeId, *, up: bool, now: int) -> None:
         """Reports that a connection with another node was made or lost."""
         self._raft.link_changed(peer, up=up, now=now)
