@@ -65,6 +65,9 @@ LOWEST_FILES := tests/codec tests/wire tests/storage/test_store.py tests/cli/tes
     tests/client/test_clerk_shells.py tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py \
     tests/server/peers/test_sending.py $(filter-out $(SLOW_CELERY_FILES),$(wildcard tests/client/test_celery*.py))
 
+# `make install-test-programs` puts promtool here, and Node.js if the system's is too old.
+export PATH := $(CURDIR)/build/nodejs/bin:$(CURDIR)/build/prometheus/usr/bin:$(PATH)
+
 # Tests start hundreds of processes. Without cached bytecode, each would compile all modules.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -296,7 +299,8 @@ $(POSTGRES):
 $(ARM_PYTHON):
 	.ci/install-arm
 
-$(JOBS_INSTALLED): $(INSTALLED) constraints/bench.txt .ci/install-libraries .ci/newer-debian
+$(JOBS_INSTALLED): $(INSTALLED) constraints/bench.txt package.json .node-version \
+    .ci/install-libraries .ci/install-node .ci/newer-debian
 	.ci/install-libraries $(VENV)/bin/python $(JOBS_VENV) pinned
 	@touch $@
 

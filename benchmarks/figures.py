@@ -76,7 +76,7 @@ def obstacles() -> Iterator[str]:
         find_twemproxy,
         find_ping,
         partial(postgres_program, "postgres"),
-        partial(find_program, ["node"], "apt-get install npm"),
+        partial(find_program, ["node"], "`make figures` installs Node.js"),
         partial(find_program, [f"{INSTALLED}/bin/celery"], "`make figures` installs Celery"),
         *(kind(BUILD).version for kind in SYSTEMS),
     ):

@@ -1,4 +1,5 @@
-// Takes the same lock as Python's `clerk.lock(NAME)`, with ioredis, and holds it until Enter.
+// Takes the same lock as Python's `clerk.lock(NAME)`, and holds it until Enter.
+// It needs Node.js 26 and ioredis.
 //
 //     node lock.js NAME 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
 

@@ -1,4 +1,4 @@
-// Writes that take effect exactly once, with ioredis.
+// Writes that take effect exactly once, with Node.js 26 and ioredis.
 //
 //     node once.js KEY 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
 

@@ -44,6 +44,9 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
+      - uses: actions/setup-node@v6
+        with:
+          node-version-file: .node-version
       - name: Test the source
         run: make PYTHON=python test
       - name: Test the compiled core

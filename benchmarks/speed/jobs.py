@@ -4,7 +4,7 @@
         [--jobs N] [--job-ms MS] [--late-s 8] [--seed 1] [--nodes VERSION]
         [--directory build/run/jobs] [ROW ...]
 
-`make bench-jobs` installs the libraries and runs all rows. It needs Node.js, Sidekiq 6 with
+`make bench-jobs` installs the libraries and runs all rows. It needs Node.js 26, Sidekiq 6 with
 Debian's `ruby-gitlab-sidekiq-fetcher`, and permission to create network namespaces. Rows named
 like `celery-redis` and `celery-quorate` connect through Sentinel, `celery-proxy` through `quorate
 proxy`, and `celery-quorate-once` through `quorate.Redis`. Each run starts new servers, and a cell

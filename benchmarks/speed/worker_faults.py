@@ -5,10 +5,10 @@
         [--repeat 1] [--parallel 5] [--late-s 60] [--proxy VERSION] [--nodes VERSION]
         [--directory build/run/worker-faults]
 
-`make bench-jobs` installs the libraries and runs all trials. It needs Node.js, Sidekiq 6 (Debian's
-`ruby-sidekiq`) and network namespaces. The libraries are Celery, RQ, Sidekiq, BullMQ, Dramatiq and
-arq. Each library is given only the server's address and the worker concurrency. The Python
-libraries use redis-py 8, which times out after 5 s. `--libraries arq-redis-5` runs arq with
+`make bench-jobs` installs the libraries and runs all trials. It needs Node.js 26, Sidekiq 6
+(Debian's `ruby-sidekiq`) and network namespaces. The libraries are Celery, RQ, Sidekiq, BullMQ,
+Dramatiq and arq. Each library is given only the server's address and the worker concurrency. The
+Python libraries use redis-py 8, which times out after 5 s. `--libraries arq-redis-5` runs arq with
 redis-py 5 instead, which `pip install arq` installs and which has no timeout.
 
 A trial runs one library through one fault, either on three nodes behind `quorate proxy` or on a

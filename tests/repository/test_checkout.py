@@ -1,7 +1,10 @@
 """The files of the checkout: version, pinned dependencies, and no traces of a machine."""
 
 import itertools
+import json
 import re
+import shutil
+import subprocess
 import tomllib
 from collections.abc import Iterator
 from importlib.metadata import version
@@ -53,3 +56,21 @@ def test_dependencies_are_pinned():
     for requirement in [*PROJECT["dependencies"], *itertools.chain(*extras.values())]:
         if not requirement.startswith("quorate["):
             assert re.split(r"[<>=!~ \[]", requirement)[0] in pins
+
+
+def test_javascript_requires_the_version_of_node_that_is_installed():
+    installed = (ROOT / ".node-version").read_text().strip()
+    assert json.loads((ROOT / "package.json").read_text())["engines"] == {"node": f">={installed}"}
+
+
+@pytest.mark.parametrize(("major", "status"), [(25, 1), (26, 0), (100, 0)])
+def test_installation_accepts_no_older_node(tmp_path, major, status):
+    for program in ("bash", "cat", "dirname"):
+        (tmp_path / program).symlink_to(shutil.which(program))
+    for program in ("node", "npm"):
+        (tmp_path / program).write_text(f"#!/bin/sh\necho {major}")
+        (tmp_path / program).chmod(0o755)
+    command, env = ROOT / ".ci/install-node", {"PATH": str(tmp_path)}
+    ended = subprocess.run([command], env=env, capture_output=True, text=True, check=False)
+    assert ended.returncode == status
+    assert ("need Node.js 26" in ended.stderr) == bool(status)

@@ -22,9 +22,10 @@ from benchmarks.harness.networks.hosts import why_impossible
 ROOT = Path(__file__).parents[3]
 INSTALLED = ROOT / os.environ.get("JOBS_LIBRARIES", "build/jobs")
 """Where `.ci/install-libraries` has installed the programs."""
+NODE_MODULES = INSTALLED / "node_modules"
 SEARCH_PATHS = {
     "PYTHONPATH": f"{ROOT}:{ROOT / 'src'}",
-    "NODE_PATH": str(INSTALLED / "node_modules"),
+    "NODE_PATH": str(NODE_MODULES),
 }
 PYTHON = (str(INSTALLED / "bin/python"), "-m")
 _CELERY = "benchmarks.harness.jobs.celery_application"

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 import redis
+from benchmarks.harness.jobs.programs import NODE_MODULES
 from tests.integration.lossy_proxy import losing_reply
 from tests.support.eventually import HANG_S, eventually
 from tests.support.soak import first_in_ci
@@ -17,7 +18,7 @@ from quorate import Clerk, LockTimeoutError
 pytestmark = [pytest.mark.processes, pytest.mark.long]
 
 ROOT = Path(__file__).parents[3]
-ENVIRONMENT = os.environ | {"NODE_PATH": str(ROOT / "build/node/node_modules")}
+ENVIRONMENT = os.environ | {"NODE_PATH": str(NODE_MODULES)}
 LIBRARIES = {"node": "require('ioredis')", "ruby": "require 'redis'"}
 PLAIN_IOREDIS = """
 const client = new (require("ioredis"))(Number(process.argv[1]), "127.0.0.1");

@@ -1,12 +1,12 @@
 """Clients that are set up as docs/develop/redis-clients.md shows leave a node that is cut off."""
 
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from benchmarks.harness.jobs.programs import NODE_MODULES
 from benchmarks.harness.networks.hosts import CLIENT_PORT, PEER_PORT
 from tests.integration.findings.observer import Observer
 from tests.support.eventually import eventually
@@ -17,7 +17,6 @@ from quorate.runtime.clock import wall_clock_ms
 
 ROOT = Path(__file__).parents[3]
 HAPROXY = ROOT / "build/haproxy/usr/sbin/haproxy"
-NODE_MODULES = ROOT / "build/node/node_modules"
 PASSWORD = "secret"
 
 pytestmark = [pytest.mark.processes, pytest.mark.machines, pytest.mark.long]
@@ -73,7 +72,7 @@ class Writer:
 
 
 @pytest.mark.skipif(
-    not (HAPROXY.exists() and (NODE_MODULES / "ioredis").exists() and shutil.which("node")),
+    not (HAPROXY.exists() and (NODE_MODULES / "ioredis").exists()),
     reason="needs HAProxy and ioredis in build/, as .ci/run installs them",
 )
 @pytest.mark.parametrize("leader", [1, 2], ids=["leader", "follower"])

@@ -7,10 +7,10 @@ import os
 import shlex
 import shutil
 import subprocess
-from pathlib import Path
 
 import pytest
 import redis
+from benchmarks.harness.jobs.programs import NODE_MODULES
 from tests.support.cluster import SteadyCluster
 from tests.support.eventually import HANG_S, eventually
 from tests.support.running import QUORATE, error_of, quorate
@@ -23,8 +23,6 @@ from quorate.runtime.net.local_ports import LOOPBACK, free_ports
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
-
-NODE_MODULES = Path(__file__).parents[3] / "build/node/node_modules"
 
 
 @contextlib.contextmanager
