@@ -29,6 +29,9 @@ class Storage:
             db.execute("UPDATE server SET starts = starts + 1")
         self.starts, self.snapshot = db.execute("SELECT starts, snapshot FROM server").fetchone()
 
+    def close(self) -> None:
+        self._db.close()
+
     def load(self) -> DurableState:
         query = "SELECT term, voted_for, metadata FROM server"
         term, voted_for, metadata = self._db.execute(query).fetchone()

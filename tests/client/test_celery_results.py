@@ -188,7 +188,6 @@ def test_unused_channels_are_dropped(app, store, monkeypatch):
     eventually(lambda: store.pubsub_channels() == wanted, "only the awaited channel is left")
 
 
-@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_forked_child_has_its_own_ids_and_gets_an_inherited_result(app):
     inherited, *_ = (app.send_task("work") for _ in range(8))
     reading, writing = os.pipe()

@@ -136,7 +136,6 @@ async def ignore():
     pass
 
 
-@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 @pytest.mark.long
 def test_a_forked_process_neither_uses_the_node_nor_keeps_its_port_and_directory(make):
     (from_child, to_parent), (from_parent, to_child) = os.pipe(), os.pipe()

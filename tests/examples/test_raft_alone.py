@@ -1,5 +1,6 @@
 """The example of Raft alone: its storage, its page, and its servers across kills."""
 
+import contextlib
 import itertools
 import runpy
 import textwrap
@@ -17,8 +18,13 @@ def entries(*terms, first=1):
     return tuple(Entry(index, term, 0, EntryKind.DATA) for index, term in enumerate(terms, first))
 
 
-def test_entries_replace_the_end_of_the_log():
-    storage = Storage(":memory:", MEMBERS)
+@pytest.fixture
+def storage():
+    with contextlib.closing(Storage(":memory:", MEMBERS)) as storage:
+        yield storage
+
+
+def test_entries_replace_the_end_of_the_log(storage):
     storage.write(LogWrite(1, term=1, voted_for=1, entries=entries(1, 1, 1)))
     storage.write(LogWrite(2, term=2, voted_for=3, entries=entries(2, first=2)))
     durable = storage.load()
@@ -28,8 +34,7 @@ def test_entries_replace_the_end_of_the_log():
 @pytest.mark.parametrize(
     ("index", "term", "kept"), [(2, 1, entries(1, first=3)), (2, 2, ()), (5, 2, ())]
 )
-def test_snapshot_keeps_only_entries_that_continue_it(index, term, kept):
-    storage = Storage(":memory:", MEMBERS)
+def test_snapshot_keeps_only_entries_that_continue_it(storage, index, term, kept):
     storage.write(LogWrite(1, term=2, voted_for=None, entries=entries(1, 1, 1)))
     storage.save_snapshot(SnapshotMetadata(index, term, 0, MEMBERS), b"state")
     durable = storage.load()

@@ -311,7 +311,6 @@ async def test_async_observer_follows_the_leaders(async_clerk, name):
     await leaders.aclose()
 
 
-@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_forked_child_neither_holds_nor_releases_the_lock(clerk, name):
     with clerk.lock(name, ttl=HOUR) as held:
         if (child := os.fork()) == 0:
