@@ -1,6 +1,8 @@
 """The seed on which a planted bug is found, by the bug's id; seed 1 if it is not listed.
 
-`.venv/bin/python -m tests.planted_bugs ID` finds another seed and prints the line for this table.
+Any change in the timing of a simulated run can make a seed miss its bug, and another seed would go
+stale just as soon. So never replace a seed. Remove the bug from this table and from its run in
+`catalogue.py`, and add it to `test_found_by_scenarios.py`, with a scripted scenario that finds it.
 """
 
 SEEDS = {

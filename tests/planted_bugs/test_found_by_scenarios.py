@@ -1,4 +1,8 @@
-"""Each scenario fails if the bug that it is about is planted."""
+"""Each scenario fails if the bug that it is about is planted.
+
+A row of `BUGS` names a plant, the error that it causes, and a scripted scenario. The scenario must
+also be a test of its own, which shows that it passes without the bug.
+"""
 
 import re
 from functools import partial
@@ -107,7 +111,6 @@ BUGS = [
 @pytest.mark.long
 @pytest.mark.parametrize(("plant", "symptom", "scenario"), BUGS)
 def test_scenario_finds_its_bug(plant, symptom, scenario):
-    # `tests/incidents` checks that the scenario passes without the bug.
     failure = describe_failure(plant, scenario)
     assert failure is not None
     assert re.search(symptom, failure)

@@ -94,8 +94,8 @@ def test_planted_bug_is_found(bug_id):
     failure = bug.failure_on(bug.seed)
     assert bug.is_found_by(failure), (
         f"seed {bug.seed} ends with {failure}, not with {bug.symptom!r}. If a change of the "
-        f"product has changed the run, find another seed: "
-        f".venv/bin/python -m tests.planted_bugs {bug_id}"
+        "product has changed the run, replace the seed with a scripted scenario, as "
+        "tests/planted_bugs/seeds.py describes"
     )
 
 
