@@ -1,0 +1,165 @@
+"""Runs everything that a change has to pass, and lists all failures at the end: `.ci/run`.
+
+A stage that fails does not stop the others. A stage that passes leaves a checksum of its *inputs*
+in `build/passed/`, and later runs skip it while that checksum is the same. With `CI=true`, nothing
+is skipped. Nothing is ever retried within a run.
+
+Every file that git does not ignore is an input of every stage, with two exceptions. A test module
+counts only if the stage collects it, or if another module imports it. A Markdown page counts only
+if the stage's tests or their helpers mention its file name.
+"""
+
+import hashlib
+import os
+import re
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.support.stages import may_have_tests
+
+PASSED = Path("build/passed")
+_SETTING = re.compile(r"(PYTEST|PYTHON|QUORATE|HYPOTHESIS).*|.*_FOR_TESTS|JOBS_LIBRARIES|MAKEFLAGS")
+"""The environment variables that can change which tests run, or their results."""
+_CODE = re.compile(r"(tests|benchmarks)/.*\.py")
+_IMPORT = re.compile(r"\btests\.[\w.]+(?: import (?:\([^)]*\)|.*))?")
+_PAGE = re.compile(r"([\w-]+|[*}])[.]md\b")
+
+
+class Stage(NamedTuple):
+    """A call of make.
+
+    Attributes:
+        name: its name in the output.
+        targets: the arguments for make.
+        tests: the stage in `tests.support.stages` that it runs; None if it reads every file.
+    """
+
+    name: str
+    targets: str
+    tests: str | None = None
+
+
+class Result(NamedTuple):
+    stage: Stage
+    outcome: str
+    seconds: float = 0.0
+    failures: tuple[str, ...] = ()
+
+
+PREPARATION = Stage("install and compile", "--jobs=3 --output-sync prepare-tests")
+"""It always runs, because make itself knows what is up to date."""
+LINT = Stage("linters", "lint")
+TESTS = (
+    Stage("quick tests", "test", "quick"),
+    Stage("compiled core", "test-compiled"),  # it includes tests/repository
+    Stage("interpreted core", "test-interpreted", "interpreted"),
+    Stage("lowest versions", "test-lowest-versions", "lowest-versions"),
+    Stage("real servers", "test-processes-concurrent", "processes"),
+    Stage("real servers, one test at a time", "test-processes-serial", "serial"),
+)
+
+
+def inputs_of(stage: Stage, files: dict[str, bytes]) -> set[str]:
+    """Returns the names of the files that can affect a stage's result."""
+    if stage.tests is None:
+        return set(files)
+    code = {name: files[name].decode(errors="replace") for name in files if _CODE.fullmatch(name)}
+    imported = set(re.findall(r"\w+", " ".join(_IMPORT.findall("\n".join(code.values())))))
+    unused = {
+        name
+        for name, source in code.items()
+        if Path(name).match("test_*.py")
+        and Path(name).stem not in imported
+        and not may_have_tests(source, stage.tests)
+    }
+    pages = set(_PAGE.findall("\n".join(code[name] for name in code.keys() - unused)))
+    if not pages & {"*", "}"}:  # otherwise a pattern or an f-string can match any page
+        unused |= {name for name in files if name.endswith(".md") and Path(name).stem not in pages}
+    return files.keys() - unused
+
+
+def checksum_of_inputs(stage: Stage) -> str:
+    listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
+    names = os.fsdecode(subprocess.check_output(listing)).split("\0")
+    files = {name: Path(name).read_bytes() for name in names if Path(name).is_file()}
+    settings = sorted(each for each in os.environ.items() if _SETTING.fullmatch(each[0]))
+    checksum = hashlib.sha256(repr((sys.version, settings)).encode())
+    for name in sorted(inputs_of(stage, files)):
+        checksum.update(repr((name, os.access(name, os.X_OK), len(files[name]))).encode())
+        checksum.update(files[name])
+    return checksum.hexdigest()
+
+
+def run(stage: Stage, *, is_live: bool = True) -> Result:
+    """Runs a stage. Unless it `is_live`, its output appears in one piece when it has ended."""
+    started = time.monotonic()
+    output = bytearray(f"\n=== {stage.name}\n".encode())
+    shown = 0
+    with subprocess.Popen(
+        ["make", "--keep-going", "--no-print-directory", *stage.targets.split()],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        bufsize=0,
+    ) as make:
+        while data := make.stdout.read(65536):
+            output += data
+            if is_live:
+                _show(output[shown:])
+                shown = len(output)
+    _show(output[shown:])
+    seconds = time.monotonic() - started
+    if make.returncode == 0:
+        return Result(stage, "passed", seconds)
+    failures = re.findall(r"^(?:FAILED|ERROR) tests/.*", output.decode(errors="replace"), re.M)
+    return Result(stage, "FAILED", seconds, tuple(failures))
+
+
+def _show(output: bytearray) -> None:
+    sys.stdout.buffer.write(output)
+    sys.stdout.buffer.flush()
+
+
+def run_if_needed(stage: Stage, *, is_prepared: bool = True, is_live: bool = True) -> Result:
+    """Runs a stage unless it has passed with the same inputs.
+
+    After a failed preparation, a stage may skip tests or test the wrong build. It still shows its
+    failures, but is not remembered as passed.
+    """
+    record, inputs = PASSED / stage.targets, checksum_of_inputs(stage)
+    if os.environ.get("CI") != "true" and record.exists() and record.read_text() == inputs:
+        return Result(stage, "unchanged")
+    record.unlink(missing_ok=True)
+    result = run(stage, is_live=is_live)
+    if result.outcome == "passed" and is_prepared and checksum_of_inputs(stage) == inputs:
+        PASSED.mkdir(parents=True, exist_ok=True)
+        record.write_text(inputs)
+    return result
+
+
+def main() -> int:
+    started = time.monotonic()
+    with ThreadPoolExecutor() as pool:
+        lint = pool.submit(run_if_needed, LINT, is_live=False)
+        prepared = run(PREPARATION)
+    results = [prepared, lint.result()]
+    results += (run_if_needed(stage, is_prepared=prepared.outcome == "passed") for stage in TESTS)
+
+    print("\n=== summary")
+    for result in results:
+        print(f"{result.outcome:9} {result.seconds:5.0f} s  {result.stage.name}")
+        for failure in result.failures:
+            print(f"    {failure}")
+    failed = [result.stage.targets.split()[-1] for result in results if result.outcome == "FAILED"]
+    print(f"{'FAILED' if failed else 'passed':9} {time.monotonic() - started:5.0f} s  in all")
+    if failed:
+        print(f"\nRun .ci/run again after a fix, or only: make {' '.join(failed)}")
+    return bool(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
