@@ -41,29 +41,15 @@ MUTANT_SECONDS := 600
 # `make test QUORATE_COMPILE=1` runs the others on the compiled core.
 test test-interpreted coverage fuzz: export QUORATE_COMPILE ?= 0
 
-# tests/conftest.py defines the groups and their order.
+# tests/conftest.py defines the groups and their order, and tests/support/stages.py the stages.
 GROUPS := --dist loadgroup --no-loadscope-reorder
 PYTEST := $(RUN) pytest --quiet
 IN_PROCESS := $(PYTEST) -n logical --dist worksteal
 # Tests with real processes spend much of their time waiting, so there are more workers than cores.
 WITH_PROCESSES := $(PYTEST) -n 4 $(GROUPS)
-WITH_LOWEST := $(LOWEST_VENV)/bin/python -m pytest --quiet -n 4 $(GROUPS) -m "not machines and not soak"
+WITH_LOWEST := $(LOWEST_VENV)/bin/python -m pytest --quiet -n 4 $(GROUPS)
 PROCESSES := (processes or machines)
-# A test with a condition for skipping it needs something that a fresh machine may lack.
-QUICK := (not long and not skipif and not soak and (smoke or not $(PROCESSES)))
-NOT_QUICK := not $(QUICK) and not soak
 NIGHT := --hypothesis-profile=night --processor-seconds 1800
-# CI runs these on both builds: the recorded logs, the Lua that C replaces, whole clusters, and
-# limits that differ between the builds. Only the compiled core also restarts after each entry.
-BOTH_BUILDS := tests/replica/test_recorded_logs.py tests/kv/lua tests/integration/test_snapshots.py \
-    tests/integration/clients/test_redis_clients.py tests/proxy/test_server.py \
-    tests/node/connections/test_bad_input.py
-# These take minutes, so only the soak repeats them with the lowest versions.
-SLOW_CELERY_FILES := $(patsubst %,tests/client/test_celery_%.py,leases reserve timeouts workers)
-LOWEST_FILES := tests/codec tests/wire tests/storage/test_store.py tests/cli/test_main.py tests/cli/test_operations.py \
-    tests/cli/serve/test_options.py tests/cli/cluster/test_cert.py tests/cli/cluster/test_status.py \
-    tests/client/test_clerk_shells.py tests/archive/stores/test_stores.py tests/archive/stores/test_s3_answers.py \
-    tests/server/peers/test_sending.py $(filter-out $(SLOW_CELERY_FILES),$(wildcard tests/client/test_celery*.py))
 
 # `make install-test-programs` puts promtool here, and Node.js if the system's is too old.
 export PATH := $(CURDIR)/build/nodejs/bin:$(CURDIR)/build/prometheus/usr/bin:$(PATH)
@@ -101,13 +87,12 @@ torture: $(RUNNABLE)  ## inject faults into real servers for two minutes, and ch
 check: lint test  ## run lint and the quick tests, which every change must pass
 
 lint: $(INSTALLED)  ## run ruff, mypy and import-linter
-	$(RUN) ruff check
-	$(RUN) ruff format --check
-	$(RUN) mypy
-	$(VENV)/bin/lint-imports
+	@status=0; for linter in 'ruff check' 'ruff format --check' mypy lint-imports; do \
+	    echo $$linter; $(VENV)/bin/$$linter || status=1; \
+	done; exit $$status
 
 test: $(INSTALLED)  ## run the quick tests, which need only Python (about 90 s on two cores)
-	$(PYTEST) -n logical $(GROUPS) -m "$(QUICK)"
+	$(PYTEST) -n logical $(GROUPS) --stage quick
 
 format: $(INSTALLED)  ## format the code and apply ruff's automatic fixes
 	$(RUN) ruff check --fix
@@ -115,7 +100,7 @@ format: $(INSTALLED)  ## format the code and apply ruff's automatic fixes
 
 ##@ Test more (CONTRIBUTING.md says when; .ci/run is what a change must pass)
 
-.PHONY: install-test-programs test-compiled test-interpreted test-processes \
+.PHONY: install-test-programs prepare-tests test-compiled test-interpreted test-processes \
     test-processes-concurrent test-processes-serial test-namespaces test-lowest-versions \
     test-newest-libraries test-platforms test-remaining
 
@@ -123,33 +108,31 @@ install-test-programs: $(INSTALLED)  ## install Redis, MinIO, Chromium and other
 	.ci/install
 	$(MAKE) $(JOBS_INSTALLED)
 
-test-compiled: $(INSTALLED) $(COMPILED)  ## run all tests without real servers on the compiled core
-	$(IN_PROCESS) -m "not $(PROCESSES) and not soak"
+prepare-tests: $(COMPILED) install-test-programs $(LOWEST_INSTALLED)
 
-test-interpreted: $(INSTALLED)  ## run the planted bugs, interpreted servers, and the tests in which the two builds could differ
-	$(PYTEST) -n 3 $(GROUPS) -m "$(NOT_QUICK) and (interpreted or processes and not long and not serial)"
-	$(PYTEST) -n 3 $(GROUPS) -m "$(NOT_QUICK) and not interpreted" $(BOTH_BUILDS) \
-	    -k "not (same_digests and restarting)"
+test-compiled: $(INSTALLED) $(COMPILED)  ## run all tests without real servers on the compiled core
+	$(IN_PROCESS) --stage compiled
+
+test-interpreted: $(INSTALLED)  ## run the planted bugs, and the tests in which the two builds could differ
+	$(IN_PROCESS) --stage interpreted
 
 test-processes:  ## run all tests with real servers, which are compiled after `make compile`
 	$(MAKE) test-processes-concurrent
 	$(MAKE) test-processes-serial
 
 test-processes-concurrent: $(INSTALLED)
-	$(WITH_PROCESSES) -m "$(PROCESSES) and not serial and not soak"
+	$(WITH_PROCESSES) --stage processes
 
 test-processes-serial: $(INSTALLED)
-	$(PYTEST) -m "serial and not soak"
+	$(PYTEST) --stage serial
 
 test-namespaces: $(INSTALLED)  ## run only those tests of test-processes that use network namespaces (Linux)
-	$(WITH_PROCESSES) -m "machines and not serial and not soak"
-	$(PYTEST) -m "machines and serial and not soak"
+	$(WITH_PROCESSES) --stage processes -m machines
+	$(PYTEST) --stage serial -m machines
 
 # In redis-py 5.0.0, `close` leaves the connections of the pool open.
 test-lowest-versions: $(LOWEST_INSTALLED)  ## run some tests with the oldest dependencies that pyproject.toml allows
-	$(WITH_LOWEST) $(LOWEST_FILES)
-	$(LOWEST_VENV)/bin/python -m pytest --quiet -n 2 $(GROUPS) -m "not long and not machines and not soak" \
-	    -k "not (test_close and Redis)" tests/client/test_all_clients.py tests/client/test_quorate_redis.py
+	$(WITH_LOWEST) --stage lowest-versions -m "not machines" -k "not (test_close and Redis)"
 
 test-newest-libraries: $(INSTALLED)  ## run the newest job libraries and Redis clients through the proxy
 	.ci/install-libraries $(VENV)/bin/python $(NEWEST_JOBS_VENV) newest
@@ -159,7 +142,7 @@ test-platforms: $(INSTALLED) $(filter $(ARM_PYTHON),$(PLATFORMS))  ## replay the
 	for python in $(PLATFORMS); do $(VENV)/bin/python scripts/check_platform $$python || exit; done
 
 test-remaining: $(INSTALLED)  ## run all that `make test` leaves out, except the soak; needs no compiler
-	QUORATE_COMPILE=0 $(IN_PROCESS) -m "$(NOT_QUICK) and (interpreted or not $(PROCESSES))"
+	QUORATE_COMPILE=0 $(IN_PROCESS) --stage remaining
 	$(MAKE) test-processes
 
 ##@ Search for bugs, and for gaps in the tests
@@ -183,8 +166,10 @@ soak-examples: $(INSTALLED) $(COMPILED)
 soak-seeds: $(INSTALLED) $(COMPILED)
 	$(IN_PROCESS) -m "soak and not $(PROCESSES)"
 
+# Celery's files take minutes. The others use only msgspec, whose lowest version is the pinned one.
 soak-lowest-versions: $(LOWEST_INSTALLED)
-	$(WITH_LOWEST) $(SLOW_CELERY_FILES)
+	$(WITH_LOWEST) -m "not lowest_versions and not machines and not soak" \
+	    tests/client/test_celery*.py tests/codec tests/wire tests/storage/test_store.py
 
 fuzz: $(FUZZ_INSTALLED)  ## run coverage-guided fuzzing (a minute per target)
 	$(FUZZ_VENV)/bin/python -m tests.fuzz --seconds $(FUZZ_SECONDS)

@@ -29,7 +29,7 @@ from tests.support.steady import STEADY_QUORATE, real_timeouts
 from quorate.compilation import IS_COMPILED
 
 __all__ = ["pytest_addoption", "pytest_asyncio_loop_factories", "pytest_runtest_call"]  # hooks
-pytest_plugins = ["tests.support.fixtures", "tests.support.soak"]
+pytest_plugins = ["tests.support.fixtures", "tests.support.soak", "tests.support.stages"]
 
 settings.register_profile(
     "always", deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True

@@ -16,6 +16,8 @@ from quorate.cli.environment import unknown_variables
 from quorate.cli.main import cli
 from quorate.cli.serve.serve import serve
 
+pytestmark = pytest.mark.lowest_versions
+
 STATUS = "status --servers 127.0.0.1:1 --json"
 NO_ANSWER = "quorate: error: none of these nodes answers: run `quorate explain` to find out why\n"
 FULL = Path("/dev/full")

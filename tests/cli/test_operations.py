@@ -16,7 +16,7 @@ from quorate.cli.cluster.status import pid_of_leader
 from quorate.client.clerk.blocking import Clerk
 from quorate.runtime.net.local_ports import free_ports
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.lowest_versions]
 
 
 def test_put_append_get_delete(servers):

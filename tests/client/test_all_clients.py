@@ -24,7 +24,7 @@ from quorate import ClerkError, NotExecutedError, OutcomeUnknownError, WrongClus
 from quorate.client.connection.ask import ask
 from quorate.protocol.addresses import parse_address
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.lowest_versions]
 
 
 @pytest.fixture(params=CLIENTS.values(), ids=CLIENTS)

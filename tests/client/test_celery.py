@@ -15,7 +15,7 @@ import quorate
 
 celery = pytest.importorskip("celery")
 OperationalError = pytest.importorskip("kombu.exceptions").OperationalError
-pytestmark = [pytest.mark.processes, pytest.mark.smoke]
+pytestmark = [pytest.mark.processes, pytest.mark.smoke, pytest.mark.lowest_versions]
 
 TRANSPORT = "quorate.celery:Transport"
 

@@ -24,7 +24,7 @@ from tests.support.eventually import HANG_S
 
 from quorate.celery.compatibility import check
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.lowest_versions]
 
 RENAME = """
 from kombu.transport.redis import Channel

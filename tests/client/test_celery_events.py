@@ -10,7 +10,12 @@ from tests.integration.celery_fleet import Fleet
 from tests.proxy.libraries.cuttable_link import CuttableLink
 from tests.support.eventually import HANG_S, eventually
 
-pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.filterwarnings("ignore")]
+pytestmark = [
+    pytest.mark.processes,
+    pytest.mark.long,
+    pytest.mark.filterwarnings("ignore"),
+    pytest.mark.lowest_versions,
+]
 
 PATIENT_EXIT = f"import quorate.celery.threads as t; t.MAX_EXIT_WAIT_S = {HANG_S}"
 

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.lowest_versions]
 
 OF_WORKERS = ("quorate.celery.pools", "quorate.celery.deliveries", "celery.worker.request")
 OF_CLERKS = ("quorate.client.clerk", "quorate.client.core.clerk", "quorate.client.core.urls")

@@ -11,7 +11,12 @@ from tests.client.test_celery_leases import Consumer
 from tests.integration.celery_fleet import Fleet
 from tests.support.eventually import HANG_S, eventually
 
-pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.filterwarnings("ignore")]
+pytestmark = [
+    pytest.mark.processes,
+    pytest.mark.long,
+    pytest.mark.filterwarnings("ignore"),
+    pytest.mark.lowest_versions,
+]
 
 MIB = 2**20
 

@@ -13,7 +13,12 @@ from tests.support.eventually import HANG_S, eventually
 
 from quorate.celery.unacked import MAX_DEAD_LETTERS
 
-pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.filterwarnings("ignore")]
+pytestmark = [
+    pytest.mark.processes,
+    pytest.mark.long,
+    pytest.mark.filterwarnings("ignore"),
+    pytest.mark.lowest_versions,
+]
 
 EARLY = {"task_acks_late": False}
 POOLS = [

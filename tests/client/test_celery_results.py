@@ -18,7 +18,11 @@ from tests.support.eventually import HANG_S, eventually
 
 from quorate.celery import backend, subscription
 
-pytestmark = [pytest.mark.processes, pytest.mark.filterwarnings("ignore:Call to deprecated setex")]
+pytestmark = [
+    pytest.mark.processes,
+    pytest.mark.filterwarnings("ignore:Call to deprecated setex"),
+    pytest.mark.lowest_versions,
+]
 
 
 @contextlib.contextmanager

@@ -12,7 +12,12 @@ from tests.support.eventually import HANG_S, eventually
 
 import quorate
 
-pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.filterwarnings("ignore")]
+pytestmark = [
+    pytest.mark.processes,
+    pytest.mark.long,
+    pytest.mark.filterwarnings("ignore"),
+    pytest.mark.lowest_versions,
+]
 
 QUIET = ("--without-gossip", "--without-heartbeat")
 

@@ -6,7 +6,7 @@ import pytest
 from tests.support.eventually import eventually
 
 celery = pytest.importorskip("celery")
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.lowest_versions]
 
 
 def test_subscription_is_closed_with_its_application(one_node):

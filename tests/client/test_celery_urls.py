@@ -13,6 +13,8 @@ from tests.client.test_celery_workers import EVENTLET, POOLS, soak
 from tests.integration.job_workers import awaiting_results, jobs_module, worker
 from tests.support.eventually import HANG_S, eventually
 
+pytestmark = pytest.mark.lowest_versions
+
 celery = pytest.importorskip("celery")
 Transport = pytest.importorskip("quorate.celery").Transport
 

@@ -18,6 +18,8 @@ from quorate.client.core.errors import (
 )
 from quorate.client.core.settings import ClerkSettings
 
+pytestmark = pytest.mark.lowest_versions
+
 LOOK_UP = socket.getaddrinfo
 
 

@@ -29,7 +29,7 @@ from quorate.client.core.pipelines.subscriber import SubscriberCore
 from quorate.client.drivers.blocking import BlockingDriver
 from quorate.client.drivers.subscribers import SubscriberThread
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.both_builds]
 
 
 @pytest.mark.long

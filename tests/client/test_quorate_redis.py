@@ -28,7 +28,7 @@ import quorate.redis
 from quorate.client.redis_py.pools import cluster_of
 from quorate.protocol.late_replies import PROMPT_US
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.lowest_versions]
 
 
 async def done(result):

@@ -10,6 +10,8 @@ from hypothesis import strategies as st
 
 from quorate.codec import crc32c
 
+pytestmark = pytest.mark.lowest_versions
+
 
 @pytest.fixture(scope="module", params=["as installed", "without the C of google-crc32c"])
 def checksums(request):

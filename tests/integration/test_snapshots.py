@@ -9,7 +9,7 @@ from tests.support.eventually import eventually
 from quorate.storage.segments import MIN_SEGMENT_SIZE
 from quorate.wire.resp_client import encode_command
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.both_builds]
 
 MAX_RAFT_STATE = 40_000
 SERVE_OPTIONS = ("--max-raft-state", str(MAX_RAFT_STATE))

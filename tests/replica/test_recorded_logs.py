@@ -61,7 +61,11 @@ def is_short(level, settings):
 
 
 @pytest.mark.parametrize(
-    "restarts", [False, pytest.param(True, marks=pytest.mark.long)], ids=["running", "restarting"]
+    "restarts",
+    [
+        pytest.param(False, id="running", marks=pytest.mark.both_builds),
+        pytest.param(True, id="restarting", marks=pytest.mark.long),
+    ],
 )
 @pytest.mark.parametrize(
     ("level", "settings"),

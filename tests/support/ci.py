@@ -115,7 +115,9 @@ def run(stage: Stage, *, is_live: bool = True) -> Result:
     seconds = time.monotonic() - started
     if make.returncode == 0:
         return Result(stage, "passed", seconds)
-    failures = re.findall(r"^(?:FAILED|ERROR) tests/.*", output.decode(errors="replace"), re.M)
+    failures = re.findall(
+        r"^(?:FAILED|ERROR) tests/.*", output.decode(errors="replace"), re.MULTILINE
+    )
     return Result(stage, "FAILED", seconds, tuple(failures))
 
 

@@ -14,6 +14,7 @@ import time
 from collections.abc import Generator
 
 import pytest
+from tests.support import stages
 
 DEFAULT_S = 120.0
 REAL_TIME_FACTOR = 10
@@ -30,7 +31,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def starts_processes(item: pytest.Item) -> bool:
-    return any(mark.name in {"processes", "machines"} for mark in item.iter_markers())
+    return stages.starts_processes(stages.markers_of(item))
 
 
 def limit_s(item: pytest.Item) -> float | None:

@@ -74,7 +74,8 @@ def _is_night(config):
 
 
 def _print_seed(config):
-    may_use_seed = _is_night(config) or "not soak" not in config.option.markexpr
+    has_no_soak = "not soak" in config.option.markexpr or config.getoption("--stage", None)
+    may_use_seed = _is_night(config) or not has_no_soak
     reporter = config.pluginmanager.get_plugin("terminalreporter")
     if may_use_seed and reporter is not None and not hasattr(config, "workerinput"):
         reporter.write_line(f"replay this run's new seeds with --soak-seed={first_seed()}")

@@ -43,6 +43,9 @@ STAGES: dict[str, Callable[[set[str]], bool]] = {
     ),
     "lowest-versions": lambda markers: "lowest_versions" in markers,
     "processes": lambda markers: starts_processes(markers) and "serial" not in markers,
+    "remaining": lambda markers: (
+        not _is_quick(markers) and ("interpreted" in markers or not starts_processes(markers))
+    ),
     "serial": lambda markers: "serial" in markers,
 }
 """Tells for each stage whether it runs a test with these markers. None runs those of the soak."""

@@ -4,6 +4,8 @@ import pytest
 
 from quorate.wire.peer_certificate import Certificate, why_unproven
 
+pytestmark = pytest.mark.lowest_versions
+
 
 @pytest.mark.parametrize(
     ("held", "host", "proves"),

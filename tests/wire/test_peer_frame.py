@@ -6,6 +6,8 @@ from hypothesis import strategies as st
 
 from quorate.wire.peer_frame import FrameError, FrameKind, FrameReader, add_frame, encode_frame
 
+pytestmark = pytest.mark.lowest_versions
+
 Frames = list[tuple[FrameKind, bytes]]
 
 

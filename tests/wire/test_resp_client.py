@@ -10,6 +10,8 @@ from quorate.wire.resp_limits import ReplyLimits, RequestLimits
 from quorate.wire.resp_parser import RequestParser
 from quorate.wire.resp_reply import encode_reply
 
+pytestmark = pytest.mark.lowest_versions
+
 TIGHT = ReplyLimits(max_reply_bytes=70_000)
 
 

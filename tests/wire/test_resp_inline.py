@@ -5,6 +5,8 @@ from hypothesis import strategies as st
 from quorate.wire.errors import ProtocolError
 from quorate.wire.resp_parser import split_inline
 
+pytestmark = pytest.mark.lowest_versions
+
 BLANKS = b" \t\n\v\f\r"
 
 

@@ -12,6 +12,8 @@ from quorate.wire.resp_client import encode_command
 from quorate.wire.resp_limits import LargeRequestLimits, RefusedRequest, RequestLimits
 from quorate.wire.resp_parser import RequestParser
 
+pytestmark = pytest.mark.lowest_versions
+
 SMALL = RequestLimits(
     max_arguments=10, max_bulk_bytes=100, max_request_bytes=1000, max_inline_bytes=300
 )

@@ -11,6 +11,8 @@ from quorate.wire.resp_limits import RequestLimits
 from quorate.wire.resp_lines import split_lines
 from quorate.wire.resp_parser import RequestParser, split_inline
 
+pytestmark = pytest.mark.lowest_versions
+
 Requests = list[list[bytes]]
 
 TIGHT = RequestLimits(

@@ -15,6 +15,8 @@ from quorate.wire.resp_reply import (
     encode_simple_string,
 )
 
+pytestmark = pytest.mark.lowest_versions
+
 
 @pytest.mark.parametrize(
     ("reply", "resp2", "resp3"),

@@ -18,7 +18,7 @@ from quorate.runtime.stores.retries import Patience
 from quorate.runtime.stores.s3 import PART_BYTES, content_md5
 from quorate.storage.readables import ReadableBytes
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.lowest_versions]
 
 DATA = ReadableBytes(b"data")
 ETAG = {"ETag": '"1"'}

@@ -12,6 +12,8 @@ from quorate.runtime.stores.location import open_store
 from quorate.runtime.stores.s3 import PART_BYTES
 from quorate.storage.readables import ReadableBytes
 
+pytestmark = pytest.mark.lowest_versions
+
 __all__ = ["bucket", "minio"]
 
 # "-" and "." sort before "/", and "0" after it.

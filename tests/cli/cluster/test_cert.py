@@ -22,6 +22,8 @@ from quorate.runtime.tls.failures import tls_problem
 from quorate.runtime.tls_settings import TlsSettings
 from quorate.server.ports.node_tls import NodeTls
 
+pytestmark = pytest.mark.lowest_versions
+
 CLUSTER = "cluster --initialize a/ü --member 1=10.0.0.1:1,Db1.test:2 --member 2=[::1]:1,[::1]:2"
 
 

@@ -10,6 +10,8 @@ from quorate.cli.common.terminal import format_bytes, format_share
 from quorate.node.findings.definition import format_duration
 from quorate.protocol.status import SnapshotProgress
 
+pytestmark = pytest.mark.lowest_versions
+
 
 def answering(node, client_address, **fields):
     answer = status(node, client_address, **fields)

@@ -18,6 +18,8 @@ from quorate.raft.settings import Settings
 from quorate.replica.settings import NEVER, SnapshotSettings
 from quorate.server.ports.listening import UnixSocketSettings
 
+pytestmark = pytest.mark.lowest_versions
+
 MEMBERS = (
     "1=127.0.0.1:8001,127.0.0.1:7001",
     "2=127.0.0.1:8002,127.0.0.1:7002",

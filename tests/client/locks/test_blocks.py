@@ -15,7 +15,7 @@ from tests.support.interrupts import interrupted_runs
 
 from quorate import AsyncClerk, Clerk, LockLostError, LockTimeoutError
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.both_builds]
 
 HOUR = 3600
 

@@ -18,7 +18,7 @@ from tests.support.eventually import HANG_S, eventually
 
 import quorate
 
-pytestmark = [pytest.mark.processes, pytest.mark.long]
+pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.both_builds]
 
 needs_redis_cli = pytest.mark.skipif(
     shutil.which("redis-cli") is None, reason="redis-cli is not installed (redis-tools)"

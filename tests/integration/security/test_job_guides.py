@@ -34,7 +34,7 @@ def total(task, numbers):
 
 
 def section(guide, title="In production"):
-    return (GUIDES / f"{guide}.md").read_text().split(f"## {title}\n")[1].split("\n## ")[0]
+    return (GUIDES / guide).read_text().split(f"## {title}\n")[1].split("\n## ")[0]
 
 
 def blocks(guide, language, title="In production"):
@@ -68,7 +68,7 @@ def ask(cluster, node, *command):
 def cluster(tmp_path_factory):
     with ProcessCluster(tmp_path_factory.mktemp("guides"), secure=True) as cluster:
         cluster.start()
-        for guide in ("celery", "rq"):
+        for guide in ("celery.md", "rq.md"):
             ask(cluster, 1, *blocks(guide, "text")[0].replace("PASSWORD", PASSWORD).split())
         yield cluster
 
@@ -90,7 +90,7 @@ def _nothing_is_rejected(cluster):
 
 @pytest.mark.usefixtures("_nothing_is_rejected")
 def test_celery_runs_tasks_and_obeys_remote_control(cluster, tmp_path, monkeypatch):
-    source = settings("celery", cluster) + CELERY_TASKS
+    source = settings("celery.md", cluster) + CELERY_TASKS
     shop = jobs_module(tmp_path, monkeypatch, "secure_shop", source)
     app, total = shop.app, shop.total
     command = ("celery", "--app=secure_shop", "worker", "--concurrency=1", "--task-events")
@@ -106,10 +106,10 @@ def test_celery_runs_tasks_and_obeys_remote_control(cluster, tmp_path, monkeypat
 
 @pytest.mark.usefixtures("_nothing_is_rejected")
 def test_django_settings_take_the_production_url(cluster, monkeypatch):
-    monkeypatch.setenv("JOBS_URL", names_in(settings("celery", cluster))["url"])
+    monkeypatch.setenv("JOBS_URL", names_in(settings("celery.md", cluster))["url"])
     with celery.Celery(set_as_current=False) as app:
         app.config_from_object(
-            names_in(blocks("celery", "python", "Django")[0]), namespace="CELERY"
+            names_in(blocks("celery.md", "python", "Django")[0]), namespace="CELERY"
         )
         with app.connection_for_write() as broker:
             assert broker.default_channel.client.exists("celery-missing") == 0
@@ -121,10 +121,10 @@ def test_django_settings_take_the_production_url(cluster, monkeypatch):
 @pytest.mark.parametrize("kind", ["Worker", pytest.param("SpawnWorker", marks=pytest.mark.soak)])
 def test_rq_runs_jobs_and_obeys_remote_control(cluster, tmp_path, monkeypatch, kind):
     commands = pytest.importorskip("rq.command")
-    jobs_module(tmp_path, monkeypatch, "settings", settings("rq", cluster))
-    queue = names_in(blocks("rq", "python")[1])["queue"]
+    jobs_module(tmp_path, monkeypatch, "settings", settings("rq.md", cluster))
+    queue = names_in(blocks("rq.md", "python")[1])["queue"]
     del sys.modules["settings"]
-    _, *arguments = blocks("rq", "sh")[0].split()
+    _, *arguments = blocks("rq.md", "sh")[0].split()
     with queue.connection, worker(tmp_path, "rq.cli", *arguments, f"--worker-class=rq.{kind}"):
         scheduled = queue.enqueue_in(timedelta(0), "math.sqrt", 4, result_ttl=-1)
         dependent = queue.enqueue("math.sqrt", 9, depends_on=scheduled)
@@ -138,7 +138,7 @@ def test_rq_runs_jobs_and_obeys_remote_control(cluster, tmp_path, monkeypatch, k
 
 def test_add_ons_may_take_their_locks(cluster):
     """Sends the commands of RedBeat and celery-singleton, which are not installed."""
-    ask(cluster, 1, *blocks("celery", "text", "Flower and other add-ons")[0].split())
+    ask(cluster, 1, *blocks("celery.md", "text", "Flower and other add-ons")[0].split())
     with connect(cluster, 1, username="celery", password=PASSWORD) as client:
         with client.lock("redbeat::lock", timeout=HANG_S) as lock:
             assert lock.extend(HANG_S)
@@ -163,14 +163,14 @@ def test_user_cannot_reach_other_data(cluster, user):
 )
 def test_mistake_fails_without_waiting(cluster, tmp_path, monkeypatch, mistake, error):
     """A client that took the mistake for an outage would retry for an hour."""
-    assert error in section("celery")
-    assert error in section("rq")
+    assert error in section("celery.md")
+    assert error in section("rq.md")
     CertificateAuthority.create(tmp_path / "other")
     changes = {"ca": {"ca": tmp_path / "other"}, "host": {"host": "localhost"}}.get(mistake, {})
     if mistake == "password":
         monkeypatch.setenv("JOBS_PASSWORD", "wrong")
 
-    with names_in(settings("celery", cluster, **changes))["app"] as app:
+    with names_in(settings("celery.md", cluster, **changes))["app"] as app:
         # Each of kombu's retries has only a second, in which a busy machine may not even connect.
         app.conf.broker_transport_options |= {"retry_timeout": 3600, "max_retries": 0}
         app.conf.result_backend = app.conf.result_backend.replace("?", "?retry_timeout=3600&")
@@ -180,7 +180,7 @@ def test_mistake_fails_without_waiting(cluster, tmp_path, monkeypatch, mistake, 
         with pytest.raises(redis.ConnectionError, match=error):
             app.backend.get_state("some-task")
 
-    url = names_in(settings("rq", cluster, **changes))["REDIS_URL"]
+    url = names_in(settings("rq.md", cluster, **changes))["REDIS_URL"]
     client = quorate.Redis.from_url(url, retry_timeout=3600)
     with client, pytest.raises(redis.ConnectionError, match=error):
         client.exists("rq:queues")

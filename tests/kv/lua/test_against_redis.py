@@ -12,7 +12,7 @@ from quorate.kv.errors import RefusedError
 from quorate.protocol.doubles import format_double
 from quorate.protocol.replies import ErrorReply, Shape, Shaped, SimpleString
 
-pytestmark = needs_redis(7, 2)
+pytestmark = [needs_redis(7, 2), pytest.mark.both_builds]
 
 REPLIES = {
     "get": None,

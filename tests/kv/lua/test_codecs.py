@@ -16,6 +16,8 @@ from tests.support.soak import new_seeds
 from quorate.kv.lua.host import LEVEL_8, LimitError
 from quorate.kv.lua.sandbox import Sandbox
 
+pytestmark = pytest.mark.both_builds
+
 MIB = 1024 * 1024
 # A step has 8 units, so 8 calls show a difference of one unit, and 16 of half a unit.
 REPEATED = "local f = loadstring(ARGV[1]) for _ = 1, 15 do pcall(f) end " + SHOW.decode()

@@ -7,6 +7,8 @@ import pytest
 from tests.kv.lua.host import SANDBOX
 from tests.kv.lua.script_twins import outcome
 
+pytestmark = pytest.mark.both_builds
+
 START = """local t, count = {}, 0
     local function collect() for i = 1, 12 do local _ = ARGV[1] .. i end end"""
 

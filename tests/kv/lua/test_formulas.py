@@ -13,6 +13,8 @@ from quorate.kv.lua.host import LEVEL_7
 from quorate.kv.lua.native.loading import HAS_NATIVE, REASON_FOR_NO_NATIVE
 from quorate.kv.lua.sandbox import Sandbox
 
+pytestmark = pytest.mark.both_builds
+
 needs_c = pytest.mark.skipif(not HAS_NATIVE, reason=f"needs the C: {REASON_FOR_NO_NATIVE}")
 
 NESTINGS = {

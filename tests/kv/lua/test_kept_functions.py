@@ -6,6 +6,8 @@ from tests.kv.server import Server
 from quorate.kv.lua import compiler
 from quorate.protocol.replies import ErrorReply
 
+pytestmark = pytest.mark.both_builds
+
 
 def load(server, code, others=0):
     unused = [f"redis.register_function('other{n}', function() end)" for n in range(others)]

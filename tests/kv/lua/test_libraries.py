@@ -19,6 +19,8 @@ from quorate.kv.lua.elementary import calculate
 from quorate.kv.lua.host import LEVEL_8, LimitError
 from quorate.kv.lua.sandbox import Sandbox
 
+pytestmark = pytest.mark.both_builds
+
 SHOW = b"""
 local function show(value)
   local kind = type(value)

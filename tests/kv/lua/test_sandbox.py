@@ -13,6 +13,8 @@ from quorate.kv.lua.host import LEVEL_8, LimitError, Registered
 from quorate.kv.lua.sandbox import Sandbox
 from quorate.protocol.replies import ErrorReply
 
+pytestmark = pytest.mark.both_builds
+
 
 @pytest.mark.long
 @pytest.mark.processor(2)

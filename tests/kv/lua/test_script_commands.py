@@ -12,6 +12,8 @@ from quorate.node.parts import COMMANDS
 from quorate.protocol.replies import NULL_ARRAY, OK
 from quorate.wire.resp_reply import encode_reply
 
+pytestmark = pytest.mark.both_builds
+
 ENDLESS = "redis.call('INCR', 'n') while true do end"
 TOO_MUCH = "string.rep('x', 2e9)"
 

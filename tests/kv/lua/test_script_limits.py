@@ -19,6 +19,8 @@ from quorate.kv.lua.sandbox import Sandbox
 from quorate.kv.work import TOO_MUCH_WORK
 from quorate.slices import Slicer
 
+pytestmark = pytest.mark.both_builds
+
 MIB = 1024 * 1024
 TOO_MUCH_MEMORY = "memory exceeds maximum allowed"
 

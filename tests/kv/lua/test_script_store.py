@@ -7,6 +7,8 @@ import pytest
 from quorate.kv.data.script_records import Function, Library, SavedScript
 from quorate.kv.data.script_store import MAX_SCRIPTS_BYTES, ScriptStore
 
+pytestmark = pytest.mark.both_builds
+
 SOURCES = [bytes(MAX_SCRIPTS_BYTES // 5), b"return 1"]
 
 

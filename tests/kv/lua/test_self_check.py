@@ -10,6 +10,8 @@ from tests.support.running import error_of, quorate
 from quorate.kv.lua.self_check import PROBES, TESTED_LUPA, compute_checksums
 from quorate.kv.lua.strings import format_unsigned
 
+pytestmark = pytest.mark.both_builds
+
 OTHER_LUA = """
 import lupa.lua51
 

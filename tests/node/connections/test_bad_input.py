@@ -166,6 +166,7 @@ def seconds_of(cluster, command):
     return took
 
 
+@pytest.mark.both_builds
 @pytest.mark.long
 @pytest.mark.parametrize("command", ["INFO", "HELLO"])
 def test_status_commands_are_cheap(cluster, command):

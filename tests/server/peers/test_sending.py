@@ -3,8 +3,11 @@
 import asyncio
 import threading
 
+import pytest
 import uvloop
 from tests.server.peers.test_links import ONE, TWO, Peer, members, running, vote  # noqa: F401
+
+pytestmark = pytest.mark.lowest_versions
 
 
 def test_message_leaves_while_the_event_loop_is_blocked(members):  # noqa: F811 - a fixture
