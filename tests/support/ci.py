@@ -15,6 +15,7 @@ import re
 import subprocess
 import sys
 import time
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
@@ -26,6 +27,7 @@ _SETTING = re.compile(r"(PYTEST|PYTHON|QUORATE|HYPOTHESIS).*|.*_FOR_TESTS|JOBS_L
 """The environment variables that can change which tests run, or their results."""
 _CODE = re.compile(r"(tests|benchmarks)/.*\.py")
 _IMPORT = re.compile(r"\btests\.[\w.]+(?: import (?:\([^)]*\)|.*))?")
+_FAILED_TEST = re.compile(r"^(?:FAILED|ERROR) tests/.*", re.MULTILINE)
 _PAGE = re.compile(r"([\w-]+|[*}])[.]md\b")
 
 
@@ -47,7 +49,7 @@ class Result(NamedTuple):
     stage: Stage
     outcome: str
     seconds: float = 0.0
-    failures: tuple[str, ...] = ()
+    failures: Sequence[str] = ()
 
 
 PREPARATION = Stage("install and compile", "--jobs=3 --output-sync prepare-tests")
@@ -96,7 +98,7 @@ def checksum_of_inputs(stage: Stage) -> str:
 
 def run(stage: Stage, *, is_live: bool = True) -> Result:
     """Runs a stage. Unless it `is_live`, its output appears in one piece when it has ended."""
-    started = time.monotonic()
+    started = time.perf_counter()
     output = bytearray(f"\n=== {stage.name}\n".encode())
     shown = 0
     with subprocess.Popen(
@@ -112,13 +114,10 @@ def run(stage: Stage, *, is_live: bool = True) -> Result:
                 _show(output[shown:])
                 shown = len(output)
     _show(output[shown:])
-    seconds = time.monotonic() - started
+    seconds = time.perf_counter() - started
     if make.returncode == 0:
         return Result(stage, "passed", seconds)
-    failures = re.findall(
-        r"^(?:FAILED|ERROR) tests/.*", output.decode(errors="replace"), re.MULTILINE
-    )
-    return Result(stage, "FAILED", seconds, tuple(failures))
+    return Result(stage, "FAILED", seconds, _FAILED_TEST.findall(output.decode(errors="replace")))
 
 
 def _show(output: bytearray) -> None:
@@ -144,7 +143,7 @@ def run_if_needed(stage: Stage, *, is_prepared: bool = True, is_live: bool = Tru
 
 
 def main() -> int:
-    started = time.monotonic()
+    started = time.perf_counter()
     with ThreadPoolExecutor() as pool:
         lint = pool.submit(run_if_needed, LINT, is_live=False)
         prepared = run(PREPARATION)
@@ -157,7 +156,7 @@ def main() -> int:
         for failure in result.failures:
             print(f"    {failure}")
     failed = [result.stage.targets.split()[-1] for result in results if result.outcome == "FAILED"]
-    print(f"{'FAILED' if failed else 'passed':9} {time.monotonic() - started:5.0f} s  in all")
+    print(f"{'FAILED' if failed else 'passed':9} {time.perf_counter() - started:5.0f} s  in all")
     if failed:
         print(f"\nRun .ci/run again after a fix, or only: make {' '.join(failed)}")
     return bool(failed)

@@ -141,6 +141,7 @@ HARD_WORK = {
 }
 
 
+@pytest.mark.both_builds
 @pytest.mark.long
 @pytest.mark.parametrize("words", HARD_WORK.values(), ids=HARD_WORK.keys())
 @pytest.mark.processor(5)
