@@ -3,6 +3,8 @@
 Importing all test files takes longer than some stages run, and each worker does it. So a stage
 imports only the files whose text allows one of its tests. For that, a test file has to spell out
 the markers in `_SPELLED_OUT` itself, instead of getting them from a helper. Collection checks this.
+
+PYTEST_DONT_REWRITE, because other helpers import this plugin before pytest does.
 """
 
 import itertools
@@ -55,11 +57,17 @@ def is_in_stage(markers: set[str], stage: str) -> bool:
     return "soak" not in markers and STAGES[stage](markers)
 
 
-def may_have_tests(source: str, stage: str) -> bool:
-    """Whether a test file with this text can contain a test of the stage."""
+def _markers_in(source: str) -> tuple[set[str], set[str]]:
+    """Returns the markers that all tests of a file have, and the others that it spells out."""
     of_file = _FILE_MARKERS.search(source)
     certain = set(_MARKER.findall(of_file[1])) if of_file else set()
-    possible = (set(_MARKER.findall(source)) & _SPELLED_OUT | {"long"}) - certain
+    return certain, _SPELLED_OUT.intersection(_MARKER.findall(source)) - certain
+
+
+def may_have_tests(source: str, stage: str) -> bool:
+    """Whether a test file with this text can contain a test of the stage."""
+    certain, possible = _markers_in(source)
+    possible.add("long")  # helpers add it too
     return any(
         is_in_stage(certain.union(added), stage)
         for count in range(len(possible) + 1)
@@ -88,11 +96,14 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     selected, deselected = [], []
     for path, of_file in itertools.groupby(items, lambda item: item.path):
-        hidden = _SPELLED_OUT.difference(_MARKER.findall(path.read_text()))
+        certain, possible = _markers_in(path.read_text())
         for item in of_file:
             markers = markers_of(item)
-            if markers & hidden:
-                raise pytest.UsageError(f"write `pytest.mark.{min(markers & hidden)}` in {path}")
+            if wrong := (markers & _SPELLED_OUT | certain) - possible - (markers & certain):
+                raise pytest.UsageError(
+                    f"{item.nodeid}: the file's text does not show whether the test has the marker "
+                    f"`{min(wrong)}`; see tests/support/stages.py"
+                )
             is_selected = not config.option.stage or is_in_stage(markers, config.option.stage)
             (selected if is_selected else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)

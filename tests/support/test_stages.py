@@ -49,10 +49,13 @@ def test_stage_skips_a_file_whose_markers_exclude_it(stage, names):
 
 
 @pytest.mark.long
-def test_marker_from_a_helper_is_rejected(tmp_path):
-    (tmp_path / "test_it.py").write_text(
-        "import pytest\n@getattr(pytest.mark, 'serial')\ndef test_it(): pass"
-    )
+@pytest.mark.parametrize(
+    "start",
+    ["@getattr(pytest.mark, 'serial')", f"'''\npytestmark = {marks(['serial'])[0]}\n'''"],
+    ids=["from a helper", "only in a string"],
+)
+def test_file_whose_text_misleads_is_rejected(tmp_path, start):
+    (tmp_path / "test_it.py").write_text(f"import pytest\n{start}\ndef test_it(): pass")
     ended = subprocess.run(
         [sys.executable, "-m", "pytest", "-p", "tests.support.stages"],
         cwd=tmp_path,
@@ -62,4 +65,4 @@ def test_marker_from_a_helper_is_rejected(tmp_path):
         check=False,
     )
     assert ended.returncode == pytest.ExitCode.USAGE_ERROR
-    assert f"write `{marks(['serial'])[0]}` in " in ended.stderr
+    assert "has the marker `serial`" in ended.stderr
