@@ -84,6 +84,7 @@ NO_SPARE = "warning: node 1: only 2 of the 3 voters answer, and the cluster stop
 STRANGE = no_link(3, "not a quorate server, it sent b'refused: it refuses'")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("statuses", "serves", "texts"),
     [

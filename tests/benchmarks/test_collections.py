@@ -18,6 +18,7 @@ def test_counted_operations_find_their_members_and_keep_the_size(kind):
             assert machine.execute([LENGTHS[kind], b"key"]) == 10
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shape", SHAPES, ids=lambda shape: shape.title)
 def test_each_key_of_a_shape_is_counted(shape):
     shape = shape._replace(size=min(shape.size, 1000))

@@ -7,6 +7,7 @@ from scripts.reference import ROOT
 PROGRAMS = [path for folder in SUBJECTS for path in (ROOT / "benchmarks" / folder).glob("*.py")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("path", sorted(PROGRAMS), ids=lambda path: path.stem)
 def test_program_shows_its_command_and_fits_the_product(path):
     name = f"benchmarks.{path.parent.name}.{path.stem}"

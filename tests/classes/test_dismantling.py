@@ -16,6 +16,7 @@ class Holder:
     part: object = None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("container", [list, set, deque, tuple, lambda each: dict(enumerate(each))])
 def test_no_step_frees_much_of_a_nested_container(container):
     alive = weakref.WeakSet()

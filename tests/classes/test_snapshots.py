@@ -78,6 +78,7 @@ def test_a_leader_hands_over_once_a_command_waits_for_its_snapshot(cluster):
     assert [cluster.call(node, "count") for node in (1, 2, 3)] == [101] * 3
 
 
+@pytest.mark.long
 def test_handing_over_for_a_snapshot_does_not_lengthen_the_wait_of_a_preferred_leader(cluster):
     preferred = cluster.followers[0]
     cluster.leader.node.parts.get(PreferredLeader).prefer([preferred.id], cluster.now)
@@ -120,6 +121,7 @@ def compare_under_load(cluster):
     return result, delayed
 
 
+@pytest.mark.long
 @pytest.mark.interpreted
 @pytest.mark.usefixtures("slow_digests")
 @pytest.mark.parametrize(
@@ -189,6 +191,7 @@ def test_commands_wait_while_all_nodes_take_snapshots_but_raft_and_queries_go_on
     assert cluster.call(leader.id, "count") == 101
 
 
+@pytest.mark.long
 def test_a_held_command_takes_effect_once_after_a_change_of_leader(cluster):
     leader = cluster.lead()
     stall_snapshots(cluster, leader)

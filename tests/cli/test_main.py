@@ -69,6 +69,7 @@ def test_usage_errors_say_what_to_type(typed, error):
     assert error_of(ended).startswith(error)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", COMMANDS)
 def test_the_summary_is_that_of_the_command(name):
     command = cli.get_command(click.Context(cli), name)
@@ -142,6 +143,7 @@ def test_closed_input_is_no_empty_value():
 SERVE_OPTIONS = [option for option in serve.params if option.name != "check"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("option", SERVE_OPTIONS, ids=lambda option: str(option.name))
 def test_each_serve_option_has_a_variable(option):
     (flag,) = option.opts

@@ -94,7 +94,6 @@ def states_until_done(app, result):
 # ---------------------------------------------------------------------- waiting
 
 
-@pytest.mark.smoke
 def test_threads_share_one_subscriber_and_see_only_their_own_states(app, store):
     """Each thread opened a connection of its own."""
     together = threading.Barrier(8)
@@ -110,7 +109,6 @@ def test_threads_share_one_subscriber_and_see_only_their_own_states(app, store):
         assert list(threads.map(request, range(8))) == [(1, [1, 2, 7], "PENDING")] * 8
 
 
-@pytest.mark.smoke
 def test_most_tasks_are_sent_on_an_active_subscription(app, store, monkeypatch):
     monkeypatch.setattr(subscription, "SPARE_LIFE_MS", 10**9)
     monkeypatch.setattr(subscription, "SWEEP_US", 10**12)
@@ -264,7 +262,6 @@ def test_missing_permission_fails_only_a_caller_that_has_to_wait(restricted):
 # ---------------------------------------------------------------------- storing
 
 
-@pytest.mark.smoke
 def test_each_state_is_one_script(app, store, key):
     app.backend.mark_as_started(key)
     app.backend.store_result(key, 1, "PROGRESS")

@@ -13,7 +13,7 @@ from tests.client.test_celery_workers import EVENTLET, POOLS, soak
 from tests.integration.job_workers import awaiting_results, jobs_module, worker
 from tests.support.eventually import HANG_S, eventually
 
-pytestmark = pytest.mark.lowest_versions
+pytestmark = [pytest.mark.lowest_versions, pytest.mark.long]
 
 celery = pytest.importorskip("celery")
 Transport = pytest.importorskip("quorate.celery").Transport
@@ -175,7 +175,6 @@ def test_other_settings_are_left_to_celery():
     assert table["imports"] == ("shop", "http://127.0.0.1:1/@shop")
 
 
-@pytest.mark.long
 def test_report_of_an_application_that_never_imports_quorate(tmp_path):
     settings = f"CELERY_BROKER_URL = CELERY_RESULT_BACKEND = {URL!r}"
     (tmp_path / "settings.py").write_text(settings)
@@ -188,13 +187,11 @@ def test_report_of_an_application_that_never_imports_quorate(tmp_path):
     assert "sesame" not in report
 
 
-@pytest.mark.long
 def test_other_users_of_kombu_load_only_the_alias(tmp_path):
     modules = run(tmp_path, "-c", "import sys, kombu.serialization; print(*sys.modules)").split()
     assert [name for name in modules if name.startswith("quorate")] == ["quorate_kombu"]
 
 
-@pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.parametrize("pool", ["gevent", *soak("prefork", "solo", "threads"), EVENTLET])
 def test_worker_with_only_the_url_can_fail_at_startup(tmp_path, pool):
@@ -213,7 +210,6 @@ app.conf.broker_connection_retry_on_startup = False
     assert "broker_connection_retry_on_startup" in done.stderr, done.stderr
 
 
-@pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.parametrize("pool", ["spawn", *soak(*POOLS), EVENTLET])
 def test_worker_needs_only_the_url(one_node, tmp_path, monkeypatch, capfd, pool):

@@ -17,7 +17,7 @@ from quorate import (
 )
 from quorate.node.limits import NodeLimits
 
-pytestmark = [pytest.mark.processes, pytest.mark.smoke]
+pytestmark = pytest.mark.processes
 
 
 @pytest.fixture

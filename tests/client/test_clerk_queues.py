@@ -17,7 +17,7 @@ from quorate import (
     StreamItem,
 )
 
-pytestmark = [pytest.mark.processes, pytest.mark.smoke]
+pytestmark = pytest.mark.processes
 
 
 @pytest.fixture

@@ -91,6 +91,7 @@ def test_truncated_batch_is_refused(batch, data):
         decode_batch(encoded[:length])
 
 
+@pytest.mark.long
 @given(st.binary(max_size=60))
 def test_any_bytes_are_refused_or_valid(data):
     check_refused_or_valid(data, decode_batch, encode_batch)

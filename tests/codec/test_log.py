@@ -63,6 +63,7 @@ def test_truncated_record_is_refused(record, data):
         decode_record(encoded[:length])
 
 
+@pytest.mark.long
 @given(st.binary(max_size=60))
 def test_any_bytes_are_refused_or_valid(data):
     check_refused_or_valid(data, decode_record, encode_record)

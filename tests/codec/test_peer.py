@@ -173,6 +173,7 @@ def test_impossible_times_are_refused(times_ms):
             decode_message(encode_message(InstallSnapshot(1, 3, snapshot, 10, 0, b"abc")))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [-1, 2**63, 2**64 - 1])
 @pytest.mark.parametrize("kind", MESSAGE_TYPES)
 def test_numbers_out_of_range_are_refused(kind, number):

@@ -69,6 +69,7 @@ def test_mistake_is_found(load, simulation, name):
         test(simulation)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("example", "test"),
     [

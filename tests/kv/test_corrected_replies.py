@@ -21,6 +21,7 @@ def last_reply(level, lines):
     return reply.text if isinstance(reply, ErrorReply) else reply
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("lines", "before", "corrected"),
     [

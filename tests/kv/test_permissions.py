@@ -57,6 +57,7 @@ def outcome(check, *call):
     return None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_both_paths_give_the_same_decisions_and_errors(seed):
     rng, fast, denied = random.Random(seed), 0, 0

@@ -49,6 +49,7 @@ def test_data_does_not_grow_while_expired_keys_wait(level):
         assert size // 2 < size_of(server) <= size
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("in_fields", [False, True])
 def test_write_frees_expired_data_instead_of_failing(level, in_fields):
     server = limited(with_expired_data(level=level, in_fields=in_fields), 2_000_000)

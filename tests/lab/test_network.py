@@ -188,6 +188,7 @@ async def usual_time_us(world, action):
     return sorted(times)[4]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("world", ["real"], indirect=True)
 @in_world
 async def test_call_takes_few_steps_of_a_task(world):

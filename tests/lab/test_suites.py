@@ -21,11 +21,9 @@ QUICK = {
     "TestBackup2B",
     "TestFigure82C",
     "TestSnapshotInstall2D",
-    "TestUnreliable3A",
     "TestUnreliableOneKey3A",
     "TestOnePartition3A",
     "TestSnapshotRPC3B",
-    "TestSnapshotSize3B",
 }
 """These run in `make test`."""
 

@@ -172,6 +172,7 @@ def check_alert(alert, cases, tmp_path):
     promtool("test", "rules", path)
 
 
+@pytest.mark.long
 def test_rules_name_metrics_that_exist_and_say_what_to_do():
     queries = [rule["expr"] for group in yaml.safe_load(RULES)["groups"] for rule in group["rules"]]
     assert len(queries) == RULES.count(" action: ") == len(set(ALERTS))

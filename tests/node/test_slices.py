@@ -224,6 +224,7 @@ def test_client_leaves_during_its_long_read(cluster):
     assert leader.node.gateway.is_idle
 
 
+@pytest.mark.long
 def test_large_reply_to_a_write_is_encoded_over_several_turns(cluster):
     leader = cluster.leader
     applied = leader.node.state.last_applied
@@ -288,6 +289,7 @@ def test_slow_follower_bounds_what_it_has_to_apply_and_catches_up():
     assert slow.node.state.digest() == cluster.leader.node.state.digest()
 
 
+@pytest.mark.long
 def test_leadership_goes_to_the_follower_that_has_applied_its_log():
     cluster = started()
     slow = with_slow_follower(cluster)
@@ -411,6 +413,7 @@ def test_node_works_for_as_long_as_one_entry_takes(cluster, role):
     assert await_replies(cluster, reader) == [b"1"]
 
 
+@pytest.mark.long
 def test_large_value_is_read_in_slices(cluster):
     leader, value = cluster.leader, b"x" * 700_000
     await_replies(cluster, sending(leader, encode("SET", "k", value)))

@@ -146,11 +146,13 @@ def test_disk_use_is_bounded(small):
     assert max(used) <= used[0] + 2 * 32 * 1024  # a segment more or less
 
 
+@pytest.mark.long
 def test_without_a_bound_none_is_taken(parts):
     fill(parts)
     assert [status(server)["snapshot_index"] for server in parts.up] == [0, 0, 0]
 
 
+@pytest.mark.long
 def test_clients_are_served_during_snapshot(parts):
     leader = parts.leader
     leader.snapshots_are_stalled = True
@@ -237,6 +239,7 @@ def test_its_progress_can_be_seen(parts):
 # ---------------------------------------------------------------------- no room on the disk
 
 
+@pytest.mark.long
 def test_full_disk_does_not_stop_the_node(parts):
     server = parts.leader
     server.disk.files.limit_capacity(server.disk.used + 100_000)
@@ -305,6 +308,7 @@ def test_lower_bound_applies_after_start(bound):
         assert found["snapshot_index"] > before[server.id]["snapshot_index"]
 
 
+@pytest.mark.long
 def test_age_survives_restart(cluster):
     server = cluster.leader
     ask(cluster, server, "QUORATE.SNAPSHOT")
@@ -335,6 +339,7 @@ def test_repeated_write_after_restart(
     assert str(ask(on_demand, on_demand.leader, *other)).startswith("MISMATCH")
 
 
+@pytest.mark.long
 def test_own_session_survives_snapshots(
     on_demand,
 ):
@@ -474,6 +479,7 @@ def test_returning_follower_gets_snapshot(small):
     assert ask(small, follower, "GET", "key-59") == b"x" * 300
 
 
+@pytest.mark.long
 def test_clients_of_restoring_follower(parts):
     ask(parts, parts.leader, "SET", "k", "old")
     parts.run(SECOND)
@@ -511,6 +517,7 @@ def test_clients_of_restoring_follower(parts):
     assert ask(parts, follower, "GET", "w") == b"12"
 
 
+@pytest.mark.long
 def test_transfer_progress_is_reported(parts):
     follower = lagging(parts)
     follower.snapshots_are_stalled = True
@@ -537,6 +544,7 @@ def test_transfer_progress_is_reported(parts):
     assert status(follower)["snapshot_receiving"] is None
 
 
+@pytest.mark.long
 def test_newer_snapshot_replaces_unfinished(parts):
     follower = parts.followers[0]
     follower.snapshots_are_stalled = True
@@ -599,6 +607,7 @@ def damage(server, *, of=100_000):
     server.disk.files.open(name).write_at(of, b"damage")
 
 
+@pytest.mark.long
 def test_damaged_snapshot_is_replaced(
     parts,
 ):
@@ -615,6 +624,7 @@ def test_damaged_snapshot_is_replaced(
     assert follower.node.state.digest() == parts.leader.node.state.digest()
 
 
+@pytest.mark.long
 def test_truncated_snapshot_is_replaced(
     parts,
 ):
@@ -838,6 +848,7 @@ def test_entries_wait_for_a_snapshot_that_exhausts_the_memory(before, during, wa
     assert ask(cluster, follower, "GET", "k") == b"v"
 
 
+@pytest.mark.long
 def test_a_restarted_node_replays_its_log_before_it_takes_a_snapshot():
     cluster = started(1, snapshots=IN_PARTS, settings=Settings(max_committed_bytes=1))
     snapshot_everywhere(cluster)

@@ -161,6 +161,7 @@ def test_late_heartbeats_tell_an_old_time(cluster):
     assert abs(100_000 - left_ms - (cluster.now - begun) // 1000) < 100
 
 
+@pytest.mark.long
 def test_date_is_lost_with_its_leader(cluster):
     """The first leader after an outage tells its time to all, and the date to none."""
     ask(cluster, "SET", "k", "v", "EX", "7200")

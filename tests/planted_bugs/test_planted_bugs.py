@@ -17,21 +17,21 @@ pytestmark = pytest.mark.interpreted
 
 QUICK = {
     "simulation/conflict_answered_with_success",
-    "simulation/old_terms_committed_by_counting",
     "simulation/follower_answers_before_sync",
-    "simulation/log_not_synced",
     "simulation/snapshot_lacks_sessions",
     "zones/offer_used_before_sync",
     "upgrade/keys_expire_by_own_clock",
-    "users/only_the_receiving_node_checks",
-    "collections/spop_by_own_chance",
     "founding/empty_node_votes_for_any_member",
-    "cores/two_changes_at_once",
     "cores/learners_count_in_quorum",
     "TestPersistVote2C/figure2/vote_not_persisted",
 }
 """These run in `make test`."""
 LONG = {
+    "cores/two_changes_at_once",
+    "collections/spop_by_own_chance",
+    "users/only_the_receiving_node_checks",
+    "simulation/log_not_synced",
+    "simulation/old_terms_committed_by_counting",
     "simulation/all_servers_needed",
     "simulation/ordered_session_ignores_gaps",
     "simulation/overwritten_write_acknowledged",

@@ -49,6 +49,7 @@ def fails_in_time(client, commands):
 # ---------------------------------------------------------------------- a drain
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -116,6 +117,7 @@ WEB_REQUESTS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("earlier", WEB_REQUESTS.values(), ids=WEB_REQUESTS)
 def test_web_application_does_not_become_a_worker(earlier):
     """It waited in every later outage, so `redis.asyncio` resent an `INCR` that was in doubt."""
@@ -125,6 +127,7 @@ def test_web_application_does_not_become_a_worker(earlier):
     assert (client.replies(1), client.waited_s < 5) == (["UNKNOWN"], True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("earlier", WEB_REQUESTS.values(), ids=WEB_REQUESTS)
 def test_web_application_makes_no_other_client_wait(earlier):
     rig = Rig()
@@ -136,6 +139,7 @@ def test_web_application_makes_no_other_client_wait(earlier):
     assert fails_in_time(rig.connect(), "PING")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "commands",
     [
@@ -167,6 +171,7 @@ def test_reader_of_a_result_is_no_worker_if_celerys_own_backend_has_a_name():
     assert fails_in_time(client, "GET celery-task-meta-running")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("library", "command"),
     [
@@ -193,6 +198,7 @@ def test_pop_that_looks_like_sidekiqs_outlasts_an_outage():
     assert client.replies(1) == [None]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("has_worker", "channel"),
     [(False, "orders.pidbox"), (True, "app-celeryev"), (False, "/0.celeryev/*")],
@@ -211,6 +217,7 @@ def test_subscriber_that_is_no_worker_is_told_of_a_gap(has_worker, channel):
 # ---------------------------------------------------------------------- resends
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("first", "second", "replies"),
     [
@@ -235,6 +242,7 @@ def test_new_write_is_not_dropped_as_a_resend(first, second, replies):
 # ---------------------------------------------------------------------- returned jobs
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "write",
     [
@@ -261,6 +269,7 @@ FIRST = "local job = redis.call('ZRANGE', KEYS[1], 0, 0)[1] "
 POP = f"{FIRST} redis.call('ZREM', KEYS[1], job) "
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_source_known", [False, True])
 @pytest.mark.parametrize(
     ("source", "member", "is_left"),
@@ -322,6 +331,7 @@ def test_worker_with_its_own_names_for_broadcasts_stays_subscribed(channel):
     assert not client.is_closed
 
 
+@pytest.mark.long
 @pytest.mark.processor(2)
 def test_long_script_is_examined_quickly():
     assert len(load(Rig().connect(), "return '" + "set" * 100_000 + " '")) == 40

@@ -201,6 +201,7 @@ def test_own_write_is_not_reported_with_noloop():
     assert cache.call("HELLO 3; CLIENT TRACKING ON NOLOOP; GET k; INCR k; PING")[3:] == [1, b"PONG"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("call", ["EVAL", "EVAL_RO"])
 def test_cache_is_emptied_some_time_after_a_script_that_may_read_undeclared_keys(call):
     rig = Rig()
@@ -220,6 +221,7 @@ def test_cache_is_emptied_at_once_although_its_write_still_waits():
     assert (cache.replies(0), cache.is_closed) == ([EMPTIED], False)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["", "OPTIN", "BCAST PREFIX k"])
 def test_cache_is_emptied_and_tracked_on_the_next_node(mode):
     """rueidis tracks on every connection, so closing it failed its calls in each failover."""

@@ -38,6 +38,7 @@ def test_pipeline_is_read_while_it_waits_for_the_cluster(library, count):
     assert client.replies(count) == list(range(1, count + 1))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("library", [None, "ioredis 5.6.1", "redis-py 7.4.0"])
 def test_client_that_tolerates_backpressure_sends_any_amount_beside_one_that_is_rejected(library):
     rig, client = connect(library)
@@ -74,6 +75,7 @@ def test_unread_errors_take_no_memory():
     assert client.replies(TOO_MANY + 20_000)[TOO_MANY:] == ["NOTEXECUTED"] * 20_000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("before", "discarded", "after", "replies"),
     [
@@ -177,6 +179,7 @@ def test_replies_are_true_wherever_the_pipeline_is_cut(seed):
     assert not parts[-1][1] & acknowledged
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("data", "count"),
     [

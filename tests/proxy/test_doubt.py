@@ -5,6 +5,8 @@ from tests.proxy.rig import Rig
 
 from quorate.simulator.cluster import address_of
 
+pytestmark = pytest.mark.long
+
 JOB = """'{"class":"Job","jid":"a"}'"""
 
 

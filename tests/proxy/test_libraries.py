@@ -96,6 +96,7 @@ def test_rest_of_a_pipeline_fails_at_once_although_it_is_read_later():
 # ---------------------------------------------------------------------- health checks
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("earlier", "check", "reply"),
     [
@@ -317,6 +318,7 @@ def test_task_that_celery_resends_after_an_error_is_not_stored_twice():
     assert client.call(push("b", 1)) + client.call(push("a", 4)) == [2, 3]
 
 
+@pytest.mark.long
 def test_transaction_is_answered_in_time_although_its_last_part_needs_a_node():
     rig = Rig()
     client = rig.connect(REDIS_PY)

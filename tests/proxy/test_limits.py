@@ -37,6 +37,7 @@ def test_large_replies_wait_for_their_reader():
     assert client.replies(21) == [bytes(MIB) + b"x"] * 20 + [1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("limit", "fits"), [(16 * MIB, True), (4 * MIB, False)])
 def test_pipeline_that_is_read_late_works_within_the_limit(limit, fits):
     rig = Rig(max_buffer_bytes=limit)
@@ -126,6 +127,7 @@ def test_unsent_elements_of_a_pipeline_are_reported_as_lost(pops, left):
     assert rig.metric("lost_elements_total") == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("pops", "left", "lost"),
     [

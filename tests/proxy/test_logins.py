@@ -42,6 +42,7 @@ def test_transaction_without_a_permission_executes_nothing(rig):
     assert rig.user.call("MULTI; INCR u; INCR v; EXEC; GET u")[3:] == ["EXECABORT", b"1"]
 
 
+@pytest.mark.long
 def test_failed_logins_are_delayed_but_clients_with_a_login_are_not(rig):
     for number in range(40):
         rig.connect().begin(f"AUTH u wrong{number}")

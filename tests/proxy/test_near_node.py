@@ -12,6 +12,8 @@ from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
 from quorate.simulator.cluster import SimulatedCluster
 
+pytestmark = pytest.mark.long
+
 ROUND_TRIP_S = 0.01
 
 

@@ -188,6 +188,7 @@ def test_subscriber_of_a_celery_worker_is_not_closed(keeps_its_node):
     assert [message[-1] for message in worker.replies(1)] == [b"stop"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "pin", ["SUBSCRIBE c", "CLIENT TRACKING ON OPTIN", "CLIENT TRACKING ON; SUBSCRIBE c"]
 )

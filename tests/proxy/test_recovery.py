@@ -21,6 +21,8 @@ from quorate.simulator.machines.process import ClientProcess
 from quorate.simulator.machines.scheduler import ServerClock
 from quorate.verification.swarm.workloads.proxy_host import SimulatedProxyHost
 
+pytestmark = pytest.mark.long
+
 READ = "XREADGROUP GROUP g c {} STREAMS s >"
 STREAM = "XGROUP CREATE s g 0 MKSTREAM; XADD s 1-0 f v; XADD s 2-0 f v"
 
@@ -296,7 +298,6 @@ def test_directory_that_others_may_control_is_not_used(rig, start, tmp_path, fla
     assert len(second.host.warnings) == len(list(directory.iterdir())) == 1
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("step", range(12))
 def test_recovery_continues_after_the_leader_has_lost_its_majority(tmp_path, step):
     """The leader answers a request of the recovery with an error that a retry can overcome."""

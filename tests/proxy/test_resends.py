@@ -54,6 +54,7 @@ def test_resend_gets_unknown_once(script, replies):
     assert client.call("GET n") == [b"2"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bystanders", [0, 3])
 def test_clients_with_the_same_incr_count_at_most_once_for_each_call(bystanders):
     rig = Rig()
@@ -68,6 +69,7 @@ def test_clients_with_the_same_incr_count_at_most_once_for_each_call(bystanders)
     assert type(rig.connect().call("INCR n")[0]) is int
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("library", "script"),
     [
@@ -207,6 +209,7 @@ def test_only_copy_of_a_job_is_stored_although_its_resends_fail():
 # ---------------------------------------------------------------------- discarded replies
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("library", "take", "listens_s"),
     [

@@ -11,6 +11,7 @@ def named(master):
     return master[1:6:2]
 
 
+@pytest.mark.long
 def test_proxy_is_the_master_of_any_service_and_knows_no_other_server():
     client = Rig(3).connect()
     assert client.call("sentinel get-master-addr-by-name any") == [PROXY]
@@ -47,6 +48,7 @@ def test_client_needs_a_login_but_no_permission():
     assert "--sentinel-name" in rig.host.warnings[-1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("subscription", ["SUBSCRIBE +switch-master news", "PSUBSCRIBE *"])
 def test_switch_to_a_node_is_not_passed_on(protocol, subscription):

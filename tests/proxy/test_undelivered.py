@@ -112,6 +112,7 @@ def test_missed_entries_are_kept_for_the_user_who_has_taken_them():
     assert ids_in(consumer.call(read)[0]) == [b"1-0", b"2-0", b"3-0"]
 
 
+@pytest.mark.long
 def test_missed_entries_that_the_user_may_not_read_again_count_as_lost():
     consumer = consumer_that_has_missed_three_entries("NOACK")
     assert ids_in(consumer.call(f"ACL SETUSER default -xrange; {READ.format('NOACK')}")[1])

@@ -106,6 +106,7 @@ def test_error_of_a_script_may_be_binary():
     assert client.take() == b"-%b\r\n" % error
 
 
+@pytest.mark.long
 def test_rejections_are_counted_by_reason_and_spare_other_commands():
     rig = Rig()
     client, large = rig.connect(), encode_command("SET", bytes(MIB), "v")

@@ -29,6 +29,7 @@ def send_only_to(cluster, *followers, entry):
     cluster.drop()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [3, 5])
 @pytest.mark.parametrize("seed", range(20))
 def test_one_election_replaces_a_frozen_leader_within_a_heartbeat_interval(size, seed):

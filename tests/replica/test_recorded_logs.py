@@ -57,7 +57,7 @@ def restarted(state):
 
 
 def is_short(level, settings):
-    return level < 5 or settings == "crowded" or (level, settings) == (LEVELS.offered, "small")
+    return level < 5 or settings == "crowded"
 
 
 @pytest.mark.parametrize(
@@ -130,6 +130,7 @@ def test_log_of_level_7_has_every_kind_of_entry(entries_of_level_7):
     assert {entry.kind for entry, _ in entries_of_level_7} == expected
 
 
+@pytest.mark.long
 def test_log_of_level_7_has_a_success_of_every_kind_of_write(writes_of_level_7):
     expected = set(get_args(AnyWrite)) - {LongTransaction}  # another view of `LoggedTransaction`
     assert {type(write) for write, reply in writes_of_level_7 if not is_failure(reply)} == expected

@@ -146,6 +146,7 @@ def test_a_slow_disk_holds_up_writes_but_nothing_else_and_quick_ones_follow(
     run_on_loop(test)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_slow", [False, True], ids=["on the loop", "in the thread"])
 @pytest.mark.parametrize(
     "error",

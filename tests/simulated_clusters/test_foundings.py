@@ -120,6 +120,7 @@ def test_an_empty_node_does_not_vote_for_a_founder_without_entries():
     assert cluster.status(3).last_index == cluster.status(1).last_index
 
 
+@pytest.mark.long
 def test_a_founder_without_entries_votes_after_a_restart():
     cluster = Founders()
     cluster.agree_and_cut_off_node_3()

@@ -48,6 +48,7 @@ def test_open_directory_is_locked(tmp_path):
     DirectoryDisk(tmp_path).close()
 
 
+@pytest.mark.long
 def test_lock_ends_with_its_process(tmp_path):
     script = (
         "import sys; from quorate.runtime.files.disk import DirectoryDisk; "

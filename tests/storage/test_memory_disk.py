@@ -10,6 +10,8 @@ from quorate.simulator.machines.memory_disk import MemoryDisk, StoppedError
 from quorate.storage.disk import SECTOR_SIZE
 from quorate.storage.errors import DiskFailedError, DiskFullError
 
+pytestmark = pytest.mark.long
+
 SEEDS = range(60)
 
 
@@ -271,7 +273,6 @@ def test_stale_file_is_refused(end):
         file.write_at(0, b"x")
 
 
-@pytest.mark.long
 @given(
     st.lists(
         st.tuples(

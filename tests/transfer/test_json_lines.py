@@ -168,6 +168,7 @@ def test_large_collection_has_several_lines_and_a_long_line_gives_parts():
     assert read(json.dumps({"key": "k", "type": "list", "value": [*range(len(elements))]})) == parts
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("newline", ["\n", "\r\n", "\r", "\n\n \t\n"])
 @pytest.mark.parametrize(
     ("encoding", "mark"),
@@ -238,6 +239,7 @@ def test_line_written_by_hand(fields, expected):
     assert keys_in(read(f'{{"key": "k", {fields}}}')) == {(0, b"k"): expected}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "message"),
     [

@@ -129,6 +129,7 @@ def test_newer_version_is_read_until_it_has_a_new_type():
     assert "install a later one" in error_of(file(item(77, b""), header=b"REDIS0042"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("data", "reason"),
     [

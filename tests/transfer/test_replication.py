@@ -17,6 +17,7 @@ def words(text):
     return text.encode().split()
 
 
+@pytest.mark.long
 @given(st.integers(1, 200))
 def test_offset_never_lies_within_a_transaction(size):
     commands = ["SET a 1", "SELECT 2", "multi", "incr b", "SELECT 3", "DEL c", "EXEC", "PING"]

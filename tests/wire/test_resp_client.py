@@ -84,6 +84,7 @@ def test_valid_replies(data, replies):
         assert parse([b"+OK\r\n" + data[:place], data[place:]]) == ([b"OK", *replies], None)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("data", MALFORMED.values(), ids=MALFORMED.keys())
 def test_malformed_reply_is_refused(data):
     pieces = [*one_by_one(data[:100]), data[100:-100], *one_by_one(data[100:][-100:])]

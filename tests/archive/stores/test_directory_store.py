@@ -118,6 +118,7 @@ def test_file_in_place_of_the_folder_is_not_an_empty_store(tmp_path):
             call()
 
 
+@pytest.mark.long
 def test_write_that_fails_leaves_no_file(tmp_path):
     program = """
 import pathlib, sys

@@ -49,6 +49,7 @@ def definition(old="", new="", version=1):
 STORED = own_version(definition()).declaration
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.parametrize(
     ("old", "new", "difference"),

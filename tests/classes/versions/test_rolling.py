@@ -136,6 +136,7 @@ def mending_release(version):
     return Board
 
 
+@pytest.mark.long
 def test_a_field_of_a_later_release_does_not_undo_a_raise_in_its_replay():
     cluster = ClassCluster(mending_release(1))
     cluster.call(1, "spoil")

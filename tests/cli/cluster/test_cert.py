@@ -88,6 +88,7 @@ def test_secrets_are_private():
     assert read_password(Path("tls/admin-password")).decode() not in run(CLUSTER)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", [CLUSTER, "renew --days 500"])
 def test_authority_keys_and_password_stay(line):
     before = files()
@@ -162,6 +163,7 @@ def test_mistake_changes_nothing(line, problem):
     assert files() == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", ["node 3 host --cluster c", "renew", "client", CLUSTER])
 def test_a_nodes_directory_leads_to_the_existing_authority(line, monkeypatch):
     """The error advised a new authority, whose certificates no node would have trusted."""
@@ -179,6 +181,7 @@ def test_node_at_a_new_address_is_told_to_get_a_new_certificate(host):
     assert "quorate cert node" in tls_problem(error.value)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("names", "problem"),
     [

@@ -38,6 +38,7 @@ def test_error_names_the_slip_and_not_the_password(tmp_path, make, message):
     assert "secret" not in str(raised.value)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
 @pytest.mark.parametrize("end", ["", "\r", "\r\n", "\n\n", "\x1a", "\r\n\x1a"])
 def test_file_gives_the_password_that_earlier_releases_stored(tmp_path, encoding, end):

@@ -126,6 +126,7 @@ def test_deadline_tells_whether_a_write_may_be_executed(lost):
     assert driver.call("INCR n") == [2]
 
 
+@pytest.mark.long
 def test_expired_session_is_replaced_unless_a_reply_was_lost():
     cluster = started(session_limits=SessionLimits(ttl_ms=1000))
     driver = Driver(cluster)

@@ -136,6 +136,7 @@ def test_cluster_that_gains_an_identity_stays_the_same():
     assert driver.call("MULTI", "INCR n", "EXEC")[-1] == [2]
 
 
+@pytest.mark.long
 def test_link_that_was_idle_during_a_move_puts_back_a_pop_from_the_successor():
     site = Site(SUCCESSOR)
     idle, active = site.connection(), site.connection()

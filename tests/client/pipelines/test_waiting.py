@@ -108,6 +108,7 @@ def test_time_in_a_wait_leaves_time_to_find_another_node():
     assert driver.call("BLPOP jobs 3") == [None]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("round_trip_us", [0, 30_000])
 @pytest.mark.parametrize("is_busy", [True, False])
 def test_only_a_busy_queue_is_popped_without_waiting(round_trip_us, is_busy):
@@ -200,6 +201,7 @@ def subscribed(cluster, **options):
     return subscriber
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("awaits_heartbeat", [False, True])
 def test_connection_from_before_the_level_was_raised_resumes_only_from_a_heartbeat(
     awaits_heartbeat,

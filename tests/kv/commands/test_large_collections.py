@@ -14,6 +14,8 @@ from quorate.kv.definitions.context import Context
 from quorate.kv.errors import NoRoomError, RefusedError, TooMuchWorkError
 from quorate.protocol.replies import ErrorReply, Shaped
 
+pytestmark = pytest.mark.long
+
 MANY = 4_500
 MIB = 2**20
 DAY_MS = 86_400_000
@@ -94,7 +96,6 @@ def steps_of(line, count, length=0, level=7):
     return call.steps
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("line", [*READS, *ADDITIONS, *REMOVALS])
 def test_pauses_change_no_result(line):
     whole, sliced, words = filled(MANY), filled(MANY), words_of(line, MANY)
@@ -140,7 +141,6 @@ def test_a_write_pays_before_it_changes_anything(line):
     assert content(call) == before
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("line", [*ADDITIONS, *REMOVALS])
 def test_an_undo_with_pauses_brings_everything_back(line):
     call = filled(600)
@@ -159,7 +159,6 @@ def nearly_full(level=7):
     return call
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("line", ADDITIONS)
 def test_what_would_not_fit_changes_nothing_from_level_7_on(line):
     call, words = nearly_full(), words_of(line, 130, 10_000)
@@ -205,7 +204,6 @@ def peak_of(work):
         tracemalloc.stop()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("line", ["SDIFF none", "ZINTER 5001 none"])
 def test_small_sets_are_not_all_unpacked_at_once(line):
     call = empty()
@@ -213,7 +211,6 @@ def test_small_sets_are_not_all_unpacked_at_once(line):
     assert peak_of(partial(run, call, [*line.encode().split(), *[b"s"] * 5_000])) < 4 * MIB
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("line", ["SUNION", "ZUNION 500", "SUNIONSTORE d", "ZUNIONSTORE d 500"])
 def test_a_union_of_packed_sets_is_refused_before_it_has_unpacked_all(line):
     call, keys = empty(), [b"%d" % number for number in range(500)]
@@ -225,7 +222,6 @@ def test_a_union_of_packed_sets_is_refused_before_it_has_unpacked_all(line):
         run(call, [*line.encode().split(), *keys])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "line", ["ZUNIONSTORE d 2 z s", "ZUNION 2 z s", "ZINTER 2 z s", "ZDIFF 2 z none", "SDIFF s t"]
 )
@@ -253,7 +249,6 @@ def test_more_sets_than_stay_unpacked_give_the_same_result():
     assert scores == [b"m2", 1100, b"m0", 1101, b"m1", 1101]
 
 
-@pytest.mark.long
 def test_the_records_of_many_pushes_do_not_keep_a_chunk_each():
     call = filled(MANY)
     call.keyspace.begin_recording()
@@ -265,7 +260,6 @@ def test_the_records_of_many_pushes_do_not_keep_a_chunk_each():
     assert peak_of(rotate) < 200_000
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("count", [40, 300])
 @pytest.mark.parametrize(
     "lines",
@@ -308,7 +302,6 @@ def test_a_recording_counts_each_old_member_that_it_keeps_once(key, count):
     assert value.kept_bytes == kept
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("write", "read"),
     [

@@ -149,6 +149,7 @@ def test_results_of_many_patterns_are_bounded_before_they_are_made(store, error)
     assert error in server.write(*words).text
 
 
+@pytest.mark.long
 def test_copy_of_a_whole_string_for_undo_pauses():
     pauses = []
     for count in (2, 3):  # with the third, the overwritten parts outgrow the string

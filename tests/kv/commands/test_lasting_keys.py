@@ -26,6 +26,7 @@ def keys(server, database=0):
     return sorted(server.read("KEYS", "*", database=database))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", COMMANDS)
 def test_only_locks_stay(command):
     direct, scripted, transacted = with_lock().restart(), with_lock(), with_lock()

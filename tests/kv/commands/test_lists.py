@@ -90,6 +90,7 @@ def test_watch_does_not_see_a_write_that_changes_nothing(line):
     assert server.transact(watched=watched) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("length", [32, 33, 2000])
 @pytest.mark.parametrize("line", [line for line, _, _ in WRITES] + ["SORT a DESC STORE a"])
 def test_a_snapshot_has_the_list_as_it_was_when_it_began(line, length):

@@ -72,6 +72,7 @@ def test_many_deadlines_are_like_a_sorted_list(distinct_times, add, removed_perc
         del pairs[:700]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("keys", "writes_per_ms"), [(3, 10), (40, 20), (4_000, 3_000)])
 def test_renewed_deadlines_stay_in_order(keys, writes_per_ms):
     random, deadlines, by_key = Random(1), Deadlines(), {}

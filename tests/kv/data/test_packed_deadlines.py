@@ -50,6 +50,7 @@ def seen(server, key):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "size", [2, *(pytest.param(size, marks=pytest.mark.long) for size in (8, 60, 700))]
 )
@@ -79,6 +80,7 @@ def test_rollback_restores_the_deadlines():
     assert server.read("DBSIZE") == 0
 
 
+@pytest.mark.long
 def test_expired_fields_are_invisible_before_they_are_freed():
     server = Server()
     for key in range(1500):

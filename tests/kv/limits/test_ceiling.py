@@ -98,6 +98,7 @@ def test_an_overrun_is_no_wall(server):
     assert server.write("EVAL", SCRIPT, 1, "queue", 5_000) == 1
 
 
+@pytest.mark.long
 def test_setting_the_ceiling_forgets_overruns_and_flushing_does_not(server):
     overrun(server)
     server.write("SCRIPT", "FLUSH")

@@ -266,6 +266,7 @@ def test_replies_of_a_transaction_are_bounded_by_the_limit_on_memory():
     assert all("reply exceeds" in each.text for each in refused)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("call", ["GETDEL k", "GETEX k EX 9", "GETSET k x", "SET k x GET"])
 def test_a_write_does_not_answer_with_a_value_beyond_that_bound(call):
     """Its copies in the entry, the session and the reply ended a node with little memory."""

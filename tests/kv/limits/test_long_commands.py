@@ -29,6 +29,7 @@ def test_bitfield(server):
     assert "looks at more than" in str(server.transact(*[("BITFIELD", "k", *operations)] * 30)[-1])
 
 
+@pytest.mark.long
 def test_copies_in_a_transaction(server):
     server.write("SET", "k", "x" * 20_000_000)
     assert server.transact(("COPY", "k", "k2"), ("MOVE", "k", 1)) == [1, 1]

@@ -36,6 +36,7 @@ def send(server, calls):
     return server.write(*calls[0]) if len(calls) == 1 else server.transact(*calls)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "take",
     [

@@ -117,6 +117,7 @@ def test_unusual_tables(only_lua, value):
     check(only_lua, f"return cmsgpack.pack({value})")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "data",
     [

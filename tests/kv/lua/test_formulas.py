@@ -109,6 +109,7 @@ def test_recursion_of_a_library_meets_the_limit_on_depth(body):
     assert run(f"return select(2, pcall(function() {body} end))") == b"stack overflow"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "body",
     [

@@ -20,6 +20,7 @@ def steps_of_a_call(server):
     return server.machine.entry_steps
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "code",
     [

@@ -82,6 +82,7 @@ def test_only_quick_scripts_share_an_entry(cluster):
     assert values == list(range(1, len(values) + 1))
 
 
+@pytest.mark.long
 @pytest.mark.interpreted
 @pytest.mark.parametrize(("levels", "again"), [(Levels(1, 7), [1, 9001]), (LEVELS, "EXECUTED")])
 def test_dropped_reply_is_an_error_of_the_batch(levels, again, monkeypatch):

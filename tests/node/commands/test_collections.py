@@ -91,6 +91,7 @@ def test_settings_accept_the_sizes_that_options_accept(cluster):
     assert talk(f"{fixed} 16MiB", f"{fixed} 15MiB") == [b"OK", "ERR"]
 
 
+@pytest.mark.long
 def test_keys_without_a_fixed_position_have_the_limit_of_keys(cluster):
     talk, long = Talk(cluster, cluster.leader), "k" * 70_000
     assert talk(f"RPUSH list {long}", f"SORT list ALPHA STORE {long}") == [1, "ERR"]

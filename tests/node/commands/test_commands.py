@@ -128,6 +128,7 @@ def test_types_come_with_the_index_of_the_last_entry(cluster, client):
     assert (index, types) == (cluster.leader.node.state.last_applied, [b"string", b"none"])
 
 
+@pytest.mark.long
 def test_every_command_of_the_node_is_tested():
     tests = "".join(path.read_text() for path in Path(__file__).parents[2].rglob("test_*.py"))
     untested = [
@@ -440,6 +441,7 @@ def test_session_numbers_grow(cluster, client):
     assert 0 < first < second
 
 
+@pytest.mark.long
 def test_session_write_executes_once(cluster, client):
     session = open_session(cluster, client)
     other = cluster.leader.connect()
@@ -636,6 +638,7 @@ def test_command_info_of_unknown_is_nil(cluster, client):
     assert nothing is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_command_docs_has_summaries(cluster, client, protocol):
     ask(cluster, client, "HELLO", "3")

@@ -31,6 +31,7 @@ def test_sleeps_add_up_to_the_limit():
     assert turn(ENABLED, *["DEBUG SLEEP 2"] * 3)[1] == 2 * SECOND
 
 
+@pytest.mark.long
 def test_sleeps_without_reply():
     assert turn(ENABLED, "CLIENT REPLY OFF", "DEBUG SLEEP 1") == (b"", SECOND)
 

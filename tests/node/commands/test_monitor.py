@@ -63,6 +63,7 @@ def test_calls_are_shown_as_by_redis(call, monitor):
     assert calls_in(monitor.take_replies()) == calls_in(theirs)
 
 
+@pytest.mark.long
 def test_long_calls_are_shortened(call, monitor):
     call("SET", "k", "v" * 1030)
     call("DEL", *["k"] * 200)

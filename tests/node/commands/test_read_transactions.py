@@ -52,6 +52,7 @@ def test_reply_may_be_too_large_for_one_turn(client):
     assert [len(value) for value in execute(client, "GET k", "GET k")] == [half + 1] * 2
 
 
+@pytest.mark.long
 def test_ceiling_on_work_ends_it_as_a_whole(client):
     client.send(("SETRANGE", "k", 2_000_000, "x"), "CONFIG SET max-work-ms 10")
     assert execute(client, *["BITCOUNT k"] * 20).startswith("EXECABORT")

@@ -1,5 +1,7 @@
 """`QUORATE.SERVERS`: the members' client addresses, and the log index at which they hold."""
 
+import pytest
+
 from quorate.raft.configuration import Member, NodeId
 
 SECOND = 1_000_000
@@ -24,6 +26,7 @@ def do(cluster, *words):
     cluster.run(SECOND)
 
 
+@pytest.mark.long
 def test_all_members_are_listed(cluster):
     answers = [servers(cluster, server) for server in cluster.up]
     assert answers == [(0, FOUNDERS)] * 3

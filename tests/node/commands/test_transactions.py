@@ -100,6 +100,7 @@ def test_transaction_in_one_piece_is_answered_in_one_piece(cluster, line, reply)
     assert cluster.leader.node.meter.client_traffic.writes == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("levels", [Levels(1, Since.READ_TRANSACTIONS)])
 @pytest.mark.parametrize(("line", "code"), [("INCR k", b"-UNKNOWN "), ("GET k", b"-UNAVAILABLE ")])
 def test_transaction_in_one_piece_is_answered_without_a_majority(cluster, line, code):
@@ -193,6 +194,7 @@ def test_lost_watch_is_not_forgotten(cluster):
     assert aborted.startswith("EXECABORT")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "refusal"),
     [
@@ -260,6 +262,7 @@ def test_unfinished_transactions_take_no_more_than_their_memory():
     assert ask(cluster, server.connect(), "SET k v") == [b"OK"]
 
 
+@pytest.mark.long
 def test_memory_of_a_finished_transaction_is_free():
     limits = NodeLimits(node_incomplete_bytes=1_000_000)
     cluster = Cluster(1, limits=limits, levels=Levels(1, 2))
@@ -306,6 +309,7 @@ def test_transaction_in_one_command_has_the_same_limit(levels):
     assert "maximum allowed length (2 commands)" in str(refusal)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("call", "text"),
     [

@@ -68,6 +68,7 @@ def test_call_needs_a_database(cluster, client):
 # ---------------------------------------------------------------------- replies
 
 
+@pytest.mark.long
 def test_a_client_may_want_no_replies(cluster, client):
     lines = ["APPEND k a", "CLIENT REPLY OFF", "APPEND k b", "GET k", "NOSUCH", "PING", "SET l"]
     assert ask(cluster, client, *lines) == b":1\r\n"

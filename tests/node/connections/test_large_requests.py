@@ -100,6 +100,7 @@ def test_restart_and_catching_up():
     assert ask(cluster, late.connect(), "GET", "2") == QUARTER
 
 
+@pytest.mark.long
 def test_first_release_gets_no_large_entry():
     """A new cluster has no level yet, and its other members may be of the first release."""
     cluster = Cluster(levels=LEVEL_1)

@@ -293,6 +293,7 @@ def new_server_with_a_large_value():
     return build
 
 
+@pytest.mark.long
 def test_node_output_bytes(
     new_server_with_a_large_value,
 ):
@@ -501,6 +502,7 @@ def test_idle_preferred_client_is_evicted():
     assert [client.take_replies() for client in (first, second)] == [[b"OK"]] * 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", [b"SET k v\r\n", b"GET k\r\n"])
 def test_preferred_client_is_excused(command):
     limits = NodeLimits(node_incomplete_bytes=1_000, stalled_client_us=SECOND, connection_pending=1)
@@ -578,6 +580,7 @@ def test_a_full_window_slides(new_follower):
     assert client.take_replies() == list(range(1, 10))
 
 
+@pytest.mark.long
 def test_server_window_may_be_smaller(
     new_follower,
 ):

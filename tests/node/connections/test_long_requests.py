@@ -174,6 +174,7 @@ def restricted(cluster, client):
     assert ask(cluster, client, "AUTH", "app", "secret") == b"OK"
 
 
+@pytest.mark.long
 def test_the_check_of_permissions_does_not_take_a_turn_for_each_command():
     cluster, client = started(timer=EveryThousandthPausePoint)
     restricted(cluster, client)

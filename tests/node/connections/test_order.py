@@ -182,6 +182,7 @@ def test_read_waits_for_calls(cluster):
     assert client.take_replies() == [1, b"a"]
 
 
+@pytest.mark.long
 def test_order_survives_leader_death(cluster):
     follower = cluster.followers[0]
     client = follower.connect()

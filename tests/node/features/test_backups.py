@@ -227,6 +227,7 @@ def test_snapshot_that_is_cut_off_during_the_download_is_an_error(cluster):
     write(cluster, "SET", "k", "v")
 
 
+@pytest.mark.long
 def test_no_room_for_the_snapshot(cluster):
     write_large(cluster)
     server = cluster.leader

@@ -50,6 +50,7 @@ def test_leader_stops_trying_when_nothing_can_be_evicted(cluster):
     assert talk("DBSIZE") == [94]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("policy", "options", "is_healthy"),
     [("allkeys-lru", "", True), ("volatile-lru", " EX 99", True), ("volatile-lru", "", False)],

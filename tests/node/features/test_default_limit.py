@@ -98,6 +98,7 @@ def test_a_founder_that_starts_late_lowers_the_limit():
     assert limits(cluster) == {SAFE_FOR_SMALL}
 
 
+@pytest.mark.long
 def test_nodes_that_come_back_with_less_memory_change_nothing():
     cluster = Cluster(memories=ALL_LARGE)
     assert limits(cluster) == {SAFE_FOR_LARGE}

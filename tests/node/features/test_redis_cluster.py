@@ -63,6 +63,7 @@ def test_mode_is_reported_and_sentinel_clients_still_find_a_master(cluster):
     assert ask(cluster, server, "ROLE")[0] == b"master"
 
 
+@pytest.mark.long
 def test_ipv6_host_has_no_brackets(cluster):
     moved = cluster.followers[0].id
     ask(cluster, cluster.leader, "QUORATE.MEMBER", "ADDRESS", moved, "[::1]:8001", "[::1]:7001")

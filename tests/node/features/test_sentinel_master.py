@@ -38,6 +38,7 @@ def messages(client):
     return [text for *_, text in client.take_replies()]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_survivors_announce_the_same_switch_once(cluster, role):
     clients = subscribe(cluster, cluster.up)
@@ -73,6 +74,7 @@ def test_former_leader_keeps_its_clients_until_it_is_lost(cluster, has_subscribe
     assert [messages(client) for client in clients.values()] == [[b"mymaster" + change]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("channel", ["+switch-master", "+sentinel", "+reboot", "+slave", "-sdown"])
 def test_client_cannot_publish_an_event_of_sentinel(cluster, channel):
     """Any user with `&*` could send Sentinel clients, and their passwords, to another server."""

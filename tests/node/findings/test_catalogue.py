@@ -19,6 +19,7 @@ def test_names_are_unique_and_plain():
     assert all(re.fullmatch(r"[a-z]+(-[a-z]+)+", each.name) for each in FINDINGS)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", [each.name for each in FINDINGS])
 def test_a_real_node_is_seen_to_report_the_finding_and_its_end(name):
     assert any(f'"{name}"' in text for text in OBSERVING_TESTS), (

@@ -67,6 +67,7 @@ def test_starvation_near_the_threshold_does_not_flap():
 SLOW = {"starved_percent": 80, "disk": DiskStatus(slow_writes=20, slow_ms=4000, recent_writes=20)}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["leader-starved", "slow-disk"])
 def test_a_slow_leader_should_hand_over_if_another_voter_answers(name):
     status = replace(leader_status(3), **SLOW)

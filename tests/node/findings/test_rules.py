@@ -119,6 +119,7 @@ def shedding_follower(**changes):
     return replace(leader_status(3), role="follower", obstacle="unconfirmed", **changes)
 
 
+@pytest.mark.long
 def test_a_node_that_sheds_its_clients_has_one_finding():
     assert lasting(shedding_follower()) == ["reads-stalled"]
     assert lasting(shedding_follower(leader=None)) == ["no-leader"]
@@ -131,6 +132,7 @@ def test_a_node_without_a_leader_says_that_a_new_cluster_needs_all_members():
     assert "all if the cluster is new" in finding.action
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("changes", [{"is_replaying": True}, {"last_applied": 0}, {"members": ()}])
 def test_a_node_that_catches_up_is_a_finding_only_if_that_does_not_end(changes):
     assert lasting(shedding_follower(**changes)) == []
@@ -157,6 +159,7 @@ def test_a_member_that_keeps_crashing_and_returns_at_once():
     assert restart() == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("period_s", "is_behind"), [(1, True), (30, True), (60, False)])
 def test_archive_with_a_longer_period_may_lag_longer(period_s, is_behind):
     archive = ArchiveStatus(

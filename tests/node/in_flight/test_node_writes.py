@@ -11,6 +11,8 @@ from quorate.raft.messages import ForwardAnswer
 from quorate.replica.settings import SessionLimits
 from quorate.wire.announcement import Levels
 
+pytestmark = pytest.mark.long
+
 INCREMENT = encode_request(LoggedCommand(0, "", [b"INCR", b"n"]))
 
 

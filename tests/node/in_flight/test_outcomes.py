@@ -11,6 +11,8 @@ from quorate.raft.messages import Forward, ForwardAnswer
 from quorate.replica.settings import SessionLimits
 from quorate.wire.announcement import LEVELS
 
+pytestmark = pytest.mark.long
+
 SECOND = 1_000_000
 TIMEOUT = NodeLimits().command_timeout_us
 UNTIL_SHED = 5 * SECOND
@@ -231,7 +233,6 @@ def test_abandoned_write_may_precede_later_one(
     assert value_of(cluster, "k") == b"first second"
 
 
-@pytest.mark.long
 def test_lost_answer_is_repeated(cluster):
     client = cluster.followers[0].connect()
     cluster.loses = lambda packet: isinstance(packet.message, ForwardAnswer)
@@ -286,7 +287,6 @@ BELIEVED = [
 ]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("data", [*REPEATED, *BELIEVED])
 @pytest.mark.parametrize("words", [("APPEND", "k", "x"), ("ONCE", "{}", 1, 0, "APPEND", "k", "x")])
 def test_nonsense_answer_is_ignored(cluster, words, data):
@@ -327,7 +327,6 @@ def test_backlog_shares_the_timeout(cluster):
 
 
 @pytest.mark.parametrize("last", [("SET", "k", "v"), ("GET", "k"), ("ONCE", 4, 1, 0, "DEL", "k")])
-@pytest.mark.long
 def test_other_connections_do_not_delay(cluster, last):
     # A command that waited for an earlier one of its connection begins after later commands of
     # other connections. Its timeout still ends before theirs.
@@ -351,7 +350,6 @@ def test_other_connections_do_not_delay(cluster, last):
     assert others.take() == NOT_EXECUTED * 2 + UNAVAILABLE + NOT_EXECUTED
 
 
-@pytest.mark.long
 def test_late_write_times_out_in_time(
     cluster,
 ):
@@ -442,7 +440,6 @@ def test_expired_session_reports_unknown():
     assert value_of(cluster, "k") == b"otheragain"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("size", [1, 3])
 def test_idle_node_keeps_its_session(size):
     cluster = Cluster(

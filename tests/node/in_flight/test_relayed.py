@@ -16,6 +16,7 @@ def replies(cluster, *commands, wait=0):
     return [str(reply) for reply in client.take_replies()]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("command", "refusal"),
     [

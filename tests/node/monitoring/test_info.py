@@ -139,6 +139,7 @@ def test_no_majority_is_needed(cluster):
     assert [client.take().count(b"# Keyspace") for client in clients] == [3, 3]
 
 
+@pytest.mark.long
 def test_sections_are_chosen_as_in_redis(single):
     for words, titles in {
         "": DEFAULT,
@@ -258,6 +259,7 @@ def test_scripts_can_neither_flood_nor_break_the_list_of_errors(single):
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "hits", "misses"),
     [

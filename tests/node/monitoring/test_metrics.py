@@ -101,6 +101,7 @@ def test_errors_count_by_code_and_values_do_not(cluster):
     assert by_label(metrics, f"{DURATION}_count") == {"config": 1}
 
 
+@pytest.mark.long
 def test_an_outage_shows_without_a_majority(cluster):
     old = cluster.leader
     writer, reader = old.connect(), old.connect()
@@ -149,6 +150,7 @@ def test_refused_connections_count():
     assert metrics["quorate_refused_connections_total"] == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("rule", "is_allowed"), [("+quorate.metrics", True), ("+@read", False)])
 def test_a_user_needs_the_permission(cluster, rule, is_allowed):
     client = cluster.leader.connect()

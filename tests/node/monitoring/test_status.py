@@ -39,6 +39,7 @@ def alone(cluster):
     return survivor
 
 
+@pytest.mark.long
 def test_leader_address_on_every_node(cluster):
     expected = f"client:{cluster.leader.id}".encode()
     assert [ask(cluster, server, "QUORATE.LEADER") for server in cluster.up] == [expected] * 3

@@ -114,6 +114,7 @@ def test_no_report_goes_to_a_node_without_the_feature():
     assert not cluster.held
 
 
+@pytest.mark.long
 def test_a_round_finds_a_value_that_no_write_reads():
     cluster = start()
     ask(cluster, "SET", "key", "right")

@@ -71,6 +71,7 @@ def test_leader_gets_no_requests(refusing):
     assert not refusing.network.packets
 
 
+@pytest.mark.long
 def test_whole_pipeline_is_refused(refusing):
     client = refusing.followers[0].connect()
     client.send_raw(b"GET k\r\nSET k v\r\n" * NodeLimits().connection_pending)

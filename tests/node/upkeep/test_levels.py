@@ -169,6 +169,7 @@ def test_log_of_level_1_has_no_dates():
     assert cluster.leader.node.raft.entry_at(1).data == b""
 
 
+@pytest.mark.long
 def test_commands_wait_for_the_first_leader():
     cluster = Cluster()
     client = cluster[1].connect()

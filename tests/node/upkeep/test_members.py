@@ -155,6 +155,7 @@ def test_nonsense_is_refused(cluster, client, words, text):
     assert text in ask(cluster, client, "QUORATE.MEMBER", *words)
 
 
+@pytest.mark.long
 def test_addresses_are_changed(cluster, client):
     follower = cluster.followers[0].id
     command = ("QUORATE.MEMBER", "ADDRESS", follower, "peer:99", "client:99")

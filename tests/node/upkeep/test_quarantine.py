@@ -98,6 +98,7 @@ def test_a_backup_under_way_ends(cluster):
     assert client.is_closed
 
 
+@pytest.mark.long
 def test_a_leader_hands_over_at_once_and_passes_no_result_on(cluster):
     leader, follower = cluster.leader, cluster.followers[0]
     assert ask(cluster, follower, "INCR", "n") == 1

@@ -318,6 +318,7 @@ def test_a_node_whose_commands_succeed_slowly_sheds_no_client():
     assert [client.take_replies() for client in clients[:50]] == [[b"v"]] * 50
 
 
+@pytest.mark.long
 def test_two_of_five_shed_together_and_name_no_master():
     cluster = Cluster(5)
     minority = (cluster.run_until_led(), cluster.followers[0])

@@ -47,6 +47,7 @@ def test_drift_elections_outages_and_idleness_raise_no_alarm(cluster):
     assert not found(cluster)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("error_ms", [DAY_MS, -DAY_MS])
 def test_one_wrong_clock_is_a_finding_of_its_node(cluster, error_ms):
     set_clocks(cluster, 0, error_ms, 0)

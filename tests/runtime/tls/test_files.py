@@ -153,6 +153,7 @@ def test_missing_file_lists_the_others(tmp_path):
 REQUEST = x509.CertificateSigningRequestBuilder(NODE[0].subject).sign(NODE.key, hashes.SHA256())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("contents", "message"),
     [

@@ -215,6 +215,7 @@ async def test_large_messages_arrive(members):
         assert two.signs_of_life[ONE] > 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("connects_back", [False, True])
 async def test_receipts_of_a_node_that_does_not_answer_are_no_sign_of_life(members, connects_back):
     way_back = str if connects_back else lambda _: members[2].peer_address
@@ -275,6 +276,7 @@ async def test_a_caller_is_called_back_at_once(members, monkeypatch):
             await one.await_change(TWO, up=True)
 
 
+@pytest.mark.long
 async def test_a_second_connection_replaces_the_first(members):
     # The server may have restarted, and the loss of the first one not have been noticed.
     one, two = Peer(ONE, members), Peer(TWO, members)
@@ -314,6 +316,7 @@ async def test_a_refusal_is_logged_once(members, caplog):
     assert sum(address in line for line in caplog.messages) == 1
 
 
+@pytest.mark.long
 async def test_a_refusal_is_reported_to_both(members):
     known = msgspec.structs.replace(members[1], data_id="data of 2")
     one, two = Peer(ONE, (members[0], known)), Peer(TWO, members[:2], data_id="new data")
@@ -327,6 +330,7 @@ async def test_a_refusal_is_reported_to_both(members):
             assert "refuses this server: node 2 has lost its data" in two.failures[ONE]
 
 
+@pytest.mark.long
 async def test_a_non_member_has_links_while_it_runs(members):
     one, other = Peer(ONE, members[:1]), Peer(THREE, members)
     async with running(one):
@@ -364,6 +368,7 @@ async def test_a_removed_member_is_told_so(members, caplog):
     assert any("node 2 was removed from the cluster" in line for line in caplog.messages)
 
 
+@pytest.mark.long
 async def test_the_operators_addresses_are_tried(members):
     (_, _, elsewhere) = members
     one = Peer(ONE, members[:2], given_addresses={TWO: elsewhere.peer_address})
@@ -391,6 +396,7 @@ async def test_an_attempt_elsewhere_is_abandoned(members):
                     await one.await_change(TWO, up=True)
 
 
+@pytest.mark.long
 async def test_only_the_sending_link_is_reported(members):
     one, two = Peer(ONE, members[:2]), Peer(TWO, members[:2])
     async with running(one, two):
@@ -457,6 +463,7 @@ async def test_a_slow_reader_loses_messages(members):
                 assert most - 3 <= len(received) - 1 <= most
 
 
+@pytest.mark.long
 async def test_a_small_node_sends_heartbeats_while_a_large_message_waits(members):
     one, two = Peer(ONE, members), Peer(TWO, members)
     one.hello = msgspec.structs.replace(one.hello, memory_bytes=96 * MIB)
@@ -618,6 +625,7 @@ def reset(caller: socket.socket) -> None:
     caller.close()
 
 
+@pytest.mark.long
 async def test_a_reset_caller_is_logged_by_host(members, caplog):
     # The kernel forgets the other end of a connection that was reset. It was asked when the line
     # was written, so one host could be logged twice: by its address, and as "(closed)".

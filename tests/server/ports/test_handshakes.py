@@ -106,6 +106,7 @@ async def finish(reader, writer, session):
     return session.decrypt(await reader.read())
 
 
+@pytest.mark.long
 @stepped
 async def test_a_storm_waits_in_spare_places(authority):
     """Of 4,000 clients that connected at once, fewer than 250 got in within a minute."""
@@ -114,6 +115,7 @@ async def test_a_storm_waits_in_spare_places(authority):
         assert await asyncio.gather(*[finish(*each) for each in storm]) == [b"TLS"] * 3 * LIMIT
 
 
+@pytest.mark.long
 @stepped
 @pytest.mark.parametrize("waited_s", [STALL_S, TLS_TIMEOUT_S])
 async def test_a_client_outlasts_stalled_handshakes_from_its_own_address(authority, waited_s):

@@ -127,6 +127,7 @@ def test_download_is_released_when_its_client_leaves():
     run(test)
 
 
+@pytest.mark.long
 def test_silent_connections_make_room_and_a_download_stays():
     async def test(server):
         await (await server.send(b"GET /endless HTTP/1.1\r\nHost: a\r\n\r\n")).readline()

@@ -328,6 +328,7 @@ def test_log_start_needs_a_snapshot():
         store.append(LogWrite(2, 1, None, start=LogStart(5, 1)))
 
 
+@pytest.mark.long
 def test_segments_before_start_are_removed(disk):
     store = new_store(disk)
     for index in range(1, 400):

@@ -118,6 +118,7 @@ def test_only_writes_with_a_time_to_live_have_a_deadline():
     assert feeds.history.deadlines_ms.keys() == expiring
 
 
+@pytest.mark.long
 def test_key_that_has_expired_but_is_not_freed_still_counts_as_expiring():
     """A run ended while such a key waited behind others, before the consumer saw its event."""
     cluster = started(1)

@@ -219,6 +219,7 @@ def test_unnoticed_damage_is_a_failure():
             damage_log(server)
 
 
+@pytest.mark.long
 def test_noticed_damage_costs_the_disk():
     server = started().followers[0]
     before = server.disk.data_id

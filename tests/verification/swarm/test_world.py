@@ -90,6 +90,7 @@ def test_backlog_is_worked_on_in_a_cluster_without_its_level_entry(monkeypatch):
     assert {node.state.level for node in run.nodes.values()} == {LEVELS.offered}
 
 
+@pytest.mark.long
 def test_replies_to_a_long_last_batch_are_no_memory_leak():
     """They stay until the node's next write, and exceeded the memory limit for an idle node."""
     cluster = started()

@@ -21,6 +21,7 @@ each_departure = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.long
 @each_departure
 def test_idle_waiter_that_has_gone_takes_nothing(cluster, leave):
     waiter = cluster.send(cluster.follower, "BLPOP k 0", "SET behind 1")
@@ -220,6 +221,7 @@ def test_waiter_outlasts_an_attempt_that_comes_too_late(cluster):
     assert (waiter.take_replies(), cluster.attempts()) == ([[b"k", b"a"]], 2)
 
 
+@pytest.mark.long
 def test_quarantined_leader_puts_back_nothing_from_its_own_state(cluster):
     leader = cluster.leader
     cluster.send(leader, "BLPOP k 0")

@@ -75,6 +75,7 @@ def test_reader_outlasts_its_key(cluster):
     assert reader.take_replies() == [entries(6)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("command", "error"),
     [

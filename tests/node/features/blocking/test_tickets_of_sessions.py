@@ -96,6 +96,7 @@ def push_without_commit(cluster, push, *earlier):
     return waiters
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("push", ["lpush k a", "QUORATE.EXEC 0 3 SADD queues q 3 RPUSH k a"])
 def test_lone_push_gives_one_ticket_before_it_is_committed(cluster, push):
     first, second = push_without_commit(cluster, push)

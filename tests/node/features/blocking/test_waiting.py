@@ -168,6 +168,7 @@ def test_idle_waiters_and_timeouts_write_nothing(cluster):
     assert cluster.leader.node.raft.last_index == last_index
 
 
+@pytest.mark.long
 def test_oldest_waiters_are_served_with_one_attempt_each(cluster):
     waiters = [cluster.send(cluster.follower, "BLPOP k 0") for _ in range(5)]
     cluster.call("RPUSH k a b")
@@ -340,6 +341,7 @@ def test_permission_is_checked_again_before_the_attempt(cluster):
     assert other.take_replies() == [[b"k", b"x"]]
 
 
+@pytest.mark.long
 def test_waiters_are_shown_and_waiting_is_not_slowness(cluster):
     follower = cluster.follower
     waiter = cluster.send(follower, "BLPOP a b 0")

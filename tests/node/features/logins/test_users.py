@@ -214,6 +214,7 @@ def test_a_new_user_of_the_same_name_inherits_no_connection(secure, admin):
     assert app.client.is_closed
 
 
+@pytest.mark.long
 def test_a_login_outlasts_its_password_as_in_redis(secure, admin):
     app = Talk(secure, secure.leader, "app pw")
     assert admin("ACL SETUSER app off resetpass") == [b"OK"]
@@ -455,6 +456,7 @@ def test_any_password_ends_with_the_first_one_on_a_node_that_is_behind(cluster):
     assert (right.replies(), wrong.replies()) == ([b"OK"], ["NOAUTH"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("line", ["ACL SETUSER", "ACL DELUSER none", "ACL SETUSER other"])
 def test_only_setting_the_first_password_keeps_a_client_in(cluster, line):
     early = Talk(cluster, cluster.leader)

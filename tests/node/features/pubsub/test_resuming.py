@@ -43,6 +43,7 @@ def has_gap(cluster, server, position, *subscriptions, count=0):
     return client.is_closed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [0, 1, 4])
 def test_replay_equals_what_a_connected_subscriber_got(cluster, count):
     ask(cluster, cluster.leader.connect(), ("CONFIG", "SET", "notify-keyspace-events", "K$"))
@@ -130,6 +131,7 @@ def test_only_a_recent_position_of_this_log_can_be_resumed():
     assert has_gap(cluster, server, recent, NEWS, count=1)
 
 
+@pytest.mark.long
 def test_node_that_installed_a_snapshot_reports_a_gap():
     cluster = Cluster(snapshots=SnapshotSettings(max_raft_state=8 * 1024))
     _, position = follow(cluster, cluster.run_until_led(), NEWS)

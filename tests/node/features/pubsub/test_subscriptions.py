@@ -178,6 +178,7 @@ def test_client_beyond_the_limit_of_the_table_is_closed(cluster, call, subscribe
     assert call(admin, "PUBSUB", "CHANNELS") == [[b"news"]]
 
 
+@pytest.mark.long
 def test_client_that_fills_the_table_gives_way_to_one_of_another_node(cluster, call, subscribe):
     assert call(cluster.leader.connect(), "CONFIG", "SET", "maxmemory", "16mb") == [b"OK"]
     modest, greedy = subscribe(cluster.leader), cluster.leader.connect()

@@ -79,6 +79,7 @@ def test_changes_during_a_broadcast_share_the_next_one():
     assert outputs == {message(keys[:1]) + message(keys[1:])}
 
 
+@pytest.mark.long
 def test_flush_for_many_trackers():
     assert_spread(Node(2 * PUSHES_AT_A_TIME + 1).turns([AllKeysChanged()]), message(None))
 

@@ -101,6 +101,7 @@ def test_writes_wait_only_while_the_node_has_a_tracker(cluster):
     assert writer.send("INCR k") == [1, 2]
 
 
+@pytest.mark.long
 def test_node_that_is_cut_off_empties_the_cache_with_the_reply(cluster):
     client = tracking(cluster)
     client.send("GET k")

@@ -61,6 +61,7 @@ def test_target_that_subscribes_too_late_is_emptied(cluster):
     assert target.send() == [[b"message", b"__redis__:invalidate", None]]
 
 
+@pytest.mark.long
 def test_full_socket_gets_one_invalidation_for_any_number_of_writes(cluster):
     client = tracking(cluster, "BCAST")
     client.socket.stop_reading()
@@ -69,6 +70,7 @@ def test_full_socket_gets_one_invalidation_for_any_number_of_writes(cluster):
         assert client.send() == expected
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("requests", [["GET k"], ["MULTI", "GET k", "INCR k", "EXEC"]])
 def test_target_is_emptied_after_a_value_that_was_stuck_in_a_full_socket(cluster, requests):
     client, target = redirecting(cluster)

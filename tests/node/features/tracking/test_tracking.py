@@ -41,6 +41,7 @@ def test_key_that_expires_is_invalidated_without_any_write(cluster, writer):
     assert client.send() == invalidations(b"k", b"h")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"])
 def test_flush_and_swap_invalidate_everything(cluster, writer, command):
     writer.send("SET k v")
@@ -133,6 +134,7 @@ def test_change_that_is_undone_invalidates_nothing(cluster, writer):
     assert client.send() == []
 
 
+@pytest.mark.long
 def test_reads_that_cannot_be_tracked_invalidate_everything(cluster):
     client = Caller(cluster, cluster.leader)
     (session,) = client.send("QUORATE.SESSION")
@@ -159,6 +161,7 @@ def test_caching_holds_for_one_command_or_transaction(cluster, writer):
     assert opt_out.send() == invalidations(b"b", b"e")
 
 
+@pytest.mark.long
 def test_broadcast_has_one_message_for_each_prefix(cluster, writer):
     some, every = tracking(cluster, "BCAST PREFIX a: PREFIX bb"), tracking(cluster, "BCAST")
     writer.send("MSET a:2 1 bb 1 a:1 1 b 1 a:2 2")
@@ -172,6 +175,7 @@ def test_key_that_is_shorter_than_a_prefix_is_broadcast_once(cluster, writer):
     assert client.send() == invalidations(b"a")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["", "BCAST"])
 def test_noloop_skips_only_own_writes(cluster, writer, mode):
     client, neighbour = tracking(cluster, f"NOLOOP {mode}"), tracking(cluster, mode)
@@ -280,6 +284,7 @@ def test_id_from_another_node_names_no_connection_of_this_one(cluster):
 # ---------------------------------------------------------------------- changes that a node misses
 
 
+@pytest.mark.long
 def test_node_that_is_cut_off_closes_its_trackers(cluster):
     client = tracking(cluster)
     client.send("GET k", "ROLE")  # shedding alone spares a connection that watches the node
