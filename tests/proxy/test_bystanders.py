@@ -331,6 +331,7 @@ def test_worker_with_its_own_names_for_broadcasts_stays_subscribed(channel):
     assert not client.is_closed
 
 
+@pytest.mark.both_builds
 @pytest.mark.long
 @pytest.mark.processor(2)
 def test_long_script_is_examined_quickly():
