@@ -75,8 +75,8 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
         if starts_processes(item):  # a proxy would find the journals that other tests have left
             directory = tempfile.mkdtemp(dir=item.config.stash[_RUNTIME_DIRECTORIES])
             stack.enter_context(pytest.MonkeyPatch.context()).setenv("RUNTIME_DIRECTORY", directory)
-        is_fresh = item.get_closest_marker("fresh_processes")
-        stack.enter_context(forking.allowed(is_allowed=not is_fresh))
+            is_fresh = item.get_closest_marker("fresh_processes")
+            stack.enter_context(forking.allowed(is_allowed=not is_fresh))
         return (yield)
 
 
@@ -121,7 +121,7 @@ def new_network(tmp_path: Path) -> Iterator[Callable[[int], Network]]:
 
         def new(hosts: int) -> Network:
             directory = tmp_path / f"network-{next(numbers)}"
-            network = stack.enter_context(Network(hosts, directory, forking.Popen))
+            network = stack.enter_context(Network(hosts, directory))
             for host in network.hosts:
                 host.node_program = STEADY_QUORATE
             return network

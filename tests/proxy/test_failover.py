@@ -7,7 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
-from tests.support import forking
 from tests.support.eventually import HANG_S, eventually
 from tests.support.machines import Machines
 from tests.support.steady import STEADY_QUORATE
@@ -24,7 +23,7 @@ JOBS = [b"%d" % number for number in range(ROUNDS)]
 def client_of_proxy(program, servers):
     (port,) = free_ports(1)
     options = f"--servers={','.join(servers)}", f"--listen=127.0.0.1:{port}", "--timeout=0"
-    with forking.Popen([*program, "proxy", *options], stderr=subprocess.PIPE) as proxy:
+    with subprocess.Popen([*program, "proxy", *options], stderr=subprocess.PIPE) as proxy:
         try:
             assert any(b"serves clients" in line for line in proxy.stderr)
             with redis.Redis(port=port, db=1, client_name="a", socket_timeout=HANG_S) as client:

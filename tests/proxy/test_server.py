@@ -13,7 +13,6 @@ from pathlib import Path
 
 import pytest
 import redis
-from tests.support import forking
 from tests.support.cluster import Connection, SteadyCluster
 from tests.support.eventually import eventually
 from tests.support.running import QUORATE, quorate
@@ -32,7 +31,9 @@ MANUAL = Path(__file__).parents[2] / "docs/develop/proxy.md"
 
 @contextlib.contextmanager
 def running_proxy(*options):
-    with forking.Popen([*QUORATE, "proxy", *options], stderr=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen(
+        [*QUORATE, "proxy", *options], stderr=subprocess.PIPE, text=True
+    ) as process:
         try:
             assert any("serves clients" in line for line in process.stderr)
             yield process

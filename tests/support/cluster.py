@@ -36,10 +36,8 @@ def has_caught_up(status, index):
 class SteadyCluster(LocalCluster):
     """A `LocalCluster` of steady nodes, which waits for their statuses."""
 
-    popen = forking.Popen
-
     def is_forked(self, node):
-        return self._processes[node].is_forked
+        return forking.is_forked(self._processes[node])
 
     @classmethod
     def create(cls, directory, *, program=STEADY_QUORATE, **options):

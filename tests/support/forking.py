@@ -1,137 +1,195 @@
-"""Starts nodes and proxies by forking a *warm parent*, which has already imported their modules.
+"""Starts Python programs by forking a *warm parent*, which has already imported their modules.
 
-Those imports take most of the CPU time of a short test. `Popen` replaces `subprocess.Popen`, and
-forks only the usual `quorate serve` and `quorate proxy` with the usual environment. Any other
-command gets a fresh process.
+Those imports take most of the CPU time of a short test. Within `allowed`, `subprocess.Popen` forks
+the commands of `quorate`, and the workers and producers of job libraries. Any other program gets a
+fresh process, and so does one with unusual options or an unusual environment.
 
 - A forked process has its parent's hash seed and addresses. To keep finding results that depend on
-  them, a parent has only one running child at a time.
+  them, the parent of a node or a proxy has only one running child at a time.
 - The parent forks twice, and the test's process adopts the orphan. So the test can signal and wait
   for it like for any other child.
-- A forked process skips Python's startup, and shares memory with its parent. Tests whose
-  subject is startup, signals or memory therefore need the marker `fresh_processes`.
+- A forked process skips Python's startup, shares memory with its parent, and shows its parent's
+  command line in `/proc`. Tests whose subject is startup, imports, signals or memory therefore need
+  the marker `fresh_processes`.
 """
 
 import contextlib
 import ctypes
+import inspect
 import json
 import os
+import re
 import socket
 import subprocess
 import sys
 import threading
 from collections import defaultdict
 from pathlib import Path
+from typing import NamedTuple
 
-from benchmarks.harness.networks import hosts
-from tests.support.running import QUORATE
-from tests.support.steady import STEADY_QUORATE
+import pytest
+from benchmarks.harness.networks.hosts import ENTER
+from tests.support import steady
 
-from quorate.compilation import COMPILE_VARIABLE
-
+_ROOT = Path(__file__).parents[2]
 _SET_CHILD_SUBREAPER = 36
+_READ_AT_IMPORT = re.compile(
+    r"(PYTHON|LD_|LC_|LANG|MALLOC_|CELERY|KOMBU).*|QUORATE_COMPILE|TMPDIR|TZ"
+)
+"""The environment variables that Python, the C library or an imported module reads only once."""
+_USUAL_OPTIONS = {
+    "executable": None,
+    "preexec_fn": None,
+    "pass_fds": (),
+    "shell": False,
+    "gid": None,
+    "gids": None,
+    "uid": None,
+    "umask": -1,
+}
+_JOB_LIBRARY = re.compile(r"(?:^|[.])(arq|celery|dramatiq|huey|rq)(?:$|[._])")
+"""Matches the module of a library's worker, and of the benchmarks' application for the library."""
+_SERVERS = {"serve", "proxy"}
+
+_execute_fresh = subprocess.Popen._execute_child  # noqa: SLF001 - the one method that creates it
+_PARAMETERS = inspect.signature(_execute_fresh)
 
 
-def _for_imports(environment):
-    """Returns the variables that may influence how Python starts, or what it imports."""
-    harmless = "QUORATE_", "PYTEST_", "SOAK_", "PATH", "RUNTIME_DIRECTORY"
+class _Kind(NamedTuple):
+    """What the children of a warm parent have in common."""
+
+    python: str
+    search_path: str | None
+    program: str
+    """A key of `warm_parent.MODULES`."""
+
+
+def _read_at_import(environment):
     return {
         name: value
         for name, value in environment.items()
-        if name == COMPILE_VARIABLE or not name.startswith(harmless)
+        if _READ_AT_IMPORT.fullmatch(name) and name != "PYTHONPATH"
     }
 
 
-_USUAL_ENVIRONMENT = _for_imports(os.environ)
+_USUAL_ENVIRONMENT = dict(os.environ)
 _parents = defaultdict(list)
-"""The parents for each subcommand. The one that has forked most recently is last."""
+"""The parents of each kind. The one that has forked most recently is last."""
 _lock = threading.Lock()
-_is_allowed = [False]
 
 
 @contextlib.contextmanager
 def allowed(*, is_allowed):
     """Allows or forbids forking within the context. Outside it, nothing forks."""
-    _is_allowed.append(is_allowed)
-    try:
+    execute = _execute if is_allowed and sys.platform == "linux" else _execute_fresh
+    with pytest.MonkeyPatch.context() as patches:
+        patches.setattr(subprocess.Popen, "_execute_child", execute)
         yield
-    finally:
-        _is_allowed.pop()
 
 
-class Popen(hosts.Popen):
-    """A child process, which is forked from a warm parent if possible."""
+def is_forked(process):
+    return hasattr(process, "is_forked")
 
-    is_forked = False
 
-    def __init__(
-        self, command, *, env=None, cwd=None, process_group=None, namespaces_of=None, **options
+def _execute(process, *arguments):
+    """Creates the process of a `subprocess.Popen`."""
+    options = _PARAMETERS.bind(process, *arguments).arguments
+    if isinstance(options["args"], str | os.PathLike) or any(
+        options[name] != usual for name, usual in _USUAL_OPTIONS.items()
     ):
-        self._subcommand = None
-        self._request = {
-            "command": [*map(str, command)],
-            "environment": dict(os.environ if env is None else env),
-            "directory": str(Path(cwd or ".").absolute()),
-            "namespaces_of": namespaces_of,
-            "group": os.getpgrp() if process_group is None else process_group,
-        }
-        if (
-            sys.platform == "linux"
-            and _is_allowed[-1]
-            and options.keys() <= {"stdin", "stdout", "stderr", "text"}
-            and _for_imports(self._request["environment"]) == _USUAL_ENVIRONMENT
-        ):
-            self._subcommand = _usual_subcommand(self._request["command"])
-        options |= {"env": env, "cwd": cwd, "process_group": process_group}
-        super().__init__(command, namespaces_of=namespaces_of, **options)
-
-    def _execute_child(self, *arguments):
-        """Replaces the one method of the base class that creates the process."""
-        if self._subcommand is None:
-            super()._execute_child(*arguments)
-            return
-        pipes = stdin, _, _, stdout, _, stderr = arguments[10:16]
-        streams = [own if fd == -1 else fd for own, fd in enumerate((stdin, stdout, stderr))]
-        with _lock:
-            parent = _take_free_parent(self._subcommand)
-            self.pid = parent.fork(self._request, streams)
-            self._child_created = self.is_forked = True
-            parent.child = self
-            _parents[self._subcommand].append(parent)  # a parent that has failed is not used again
-        self._close_pipe_fds(*pipes)
+        return _execute_fresh(process, *arguments)
+    request = _request_for(options)
+    if (kind := _kind_of(request["command"], request["environment"])) is None:
+        return _execute_fresh(process, *arguments)
+    pipes = stdin, _, _, stdout, _, stderr = [
+        options[name]
+        for name in ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")
+    ]
+    streams = [own if fd == -1 else fd for own, fd in enumerate((stdin, stdout, stderr))]
+    with _lock:
+        parent = _take_parent(kind)
+        process.pid = parent.fork(request, streams)
+        process._child_created = process.is_forked = True  # noqa: SLF001 - as the original does
+        parent.child = process
+        _parents[kind].append(parent)  # a parent that has failed is not used again
+    return process._close_pipe_fds(*pipes)  # noqa: SLF001 - as the original does
 
 
-def _usual_subcommand(command):
-    """Returns `serve` or `proxy` if the command runs it with this checkout's unmodified code."""
-    for program in (STEADY_QUORATE, QUORATE):
-        for subcommand in ("serve", "proxy"):
-            if command[: len(program) + 1] == [*program, subcommand]:
-                return subcommand
-    return None
+def _request_for(options):
+    """Describes the process for a warm parent, which does the work of `nsenter` and `env` too."""
+    command = [*map(os.fsdecode, options["args"])]
+    given = os.environ if options["env"] is None else options["env"]
+    environment = {os.fsdecode(name): os.fsdecode(value) for name, value in given.items()}
+    namespaces_of = None
+    if command[: len(ENTER)] == [*ENTER]:
+        target, _, *command = command[len(ENTER) :]
+        namespaces_of = int(target.removeprefix("--target="))
+    while command[0] == "env":
+        del command[0]
+        while re.match(r"\w+=", command[0]):
+            name, _, value = command.pop(0).partition("=")
+            environment[name] = value
+    status = Path("/proc/self/status").read_text()
+    return {
+        "command": command,
+        "environment": environment,
+        "directory": str(Path(options["cwd"] or ".").absolute()),
+        "namespaces_of": namespaces_of,
+        "umask": int(re.search(r"Umask:\s*(\d+)", status)[1], 8),
+        "has_own_session": options["start_new_session"],
+        "group": os.getpgrp() if options["process_group"] == -1 else options["process_group"],
+    }
 
 
-def _take_free_parent(subcommand):
-    """Removes and returns the parent without a running child that has forked least recently."""
-    parents = _parents[subcommand]
-    chosen, *spares = [each for each in parents if each.is_free] or [_WarmParent(subcommand)]
+def _kind_of(command, environment):
+    """Returns the kind of parent that can run a command; None if it needs a fresh process."""
+    python, *arguments = command
+    if arguments[:2] == ["-P", steady.__file__]:
+        del arguments[:3]
+    match arguments:
+        case ["-m", "quorate.cli", subcommand, *_] if subcommand in _SERVERS:
+            program = subcommand
+        case ["-m", "quorate.cli", *_]:
+            program = "command"
+        case ["-m", module, *rest] if library := _JOB_LIBRARY.search(module):
+            if "gevent" in " ".join(rest):  # it has to patch modules before they are imported
+                return None
+            program = library[1]
+        case _:
+            return None
+    search_path = environment.get("PYTHONPATH")
+    is_usual = _read_at_import(environment) == _read_at_import(_USUAL_ENVIRONMENT) and (
+        search_path == _USUAL_ENVIRONMENT.get("PYTHONPATH")
+        or all(Path(each).is_relative_to(_ROOT) for each in (search_path or "").split(":"))
+    )
+    return _Kind(python, search_path, program) if is_usual else None
+
+
+def _take_parent(kind):
+    """Removes and returns a parent: for a server, the free one that has forked least recently."""
+    parents = _parents[kind]
+    if kind.program not in _SERVERS:
+        return parents.pop() if parents else _WarmParent(kind)
+    chosen, *spares = [each for each in parents if each.is_free] or [_WarmParent(kind)]
     parents[:] = [each for each in parents if each is not chosen]
     if not spares:  # it warms up meanwhile, and gives a node that is restarted another hash seed
-        parents.insert(0, _WarmParent(subcommand))
+        parents.insert(0, _WarmParent(kind))
     return chosen
 
 
 class _WarmParent:
     """The test's end of a warm parent, which exits when the test's process does."""
 
-    def __init__(self, subcommand):
+    def __init__(self, kind):
         self.child = None
         self._socket, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        search_path = {} if kind.search_path is None else {"PYTHONPATH": kind.search_path}
         with theirs:
             self._process = subprocess.Popen(
-                [sys.executable, "-P", Path(__file__).with_name("warm_parent.py"), subcommand],
+                [kind.python, "-P", Path(__file__).with_name("warm_parent.py"), kind.program],
                 stdin=theirs,
                 stdout=subprocess.DEVNULL,
-                env=_USUAL_ENVIRONMENT,
+                env=_USUAL_ENVIRONMENT | search_path,
             )
 
     @property

@@ -12,7 +12,6 @@ import signal
 import subprocess
 import time
 
-from tests.support import forking
 from tests.support.cluster import has_caught_up
 from tests.support.eventually import HANG_S, eventually
 from tests.support.in_process import quorate_text
@@ -74,7 +73,7 @@ class Machine:
         assert not self.is_running
         self.directory.mkdir(parents=True, exist_ok=True)
         with (self.directory / "log").open("ab") as log:
-            self._process = forking.Popen(
+            self._process = subprocess.Popen(
                 [
                     *(*self.program, "serve", "--stop-with-stdin", f"--id={self.node}"),
                     *(f"--data-dir={self.data_dir}", f"--client={self.client}"),

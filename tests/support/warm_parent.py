@@ -1,6 +1,6 @@
-"""A program that imports a subcommand of `quorate` once, and forks a process for each request.
+"""A program that imports another program's modules once, and forks a process for each request.
 
-    python warm_parent.py SUBCOMMAND
+    python warm_parent.py PROGRAM
 
 Its standard input is a socket, whose other end belongs to `tests.support.forking`. It exits when
 that socket is closed.
@@ -16,16 +16,38 @@ import socket
 import sys
 from pathlib import Path
 
-from quorate.cli.command_table import COMMANDS
-
+MODULES = {
+    "serve": ["quorate.cli.main", "quorate.cli.serve.serve"],
+    "proxy": ["quorate.cli.main", "quorate.cli.proxy"],
+    "command": [
+        "quorate.cli.main",
+        "quorate.cli.backups.restore",
+        "quorate.cli.cluster.status",
+        "quorate.cli.export",
+        "quorate.cli.import_",
+        "quorate.cli.up.up",
+    ],
+    "arq": ["arq.cli"],
+    "celery": [
+        "celery.apps.worker",
+        "celery.backends.redis",
+        "celery.bin.celery",
+        "celery.worker.consumer",
+        "kombu.transport.redis",
+    ],
+    "dramatiq": ["dramatiq.brokers.redis", "dramatiq.cli"],
+    "huey": ["huey.consumer"],
+    "rq": ["rq.cli"],
+}
+"""What to import for each program. A child imports the rest, including the application itself."""
 _MAX_REQUEST_BYTES = 1024 * 1024
 
 
-def _warm_up(subcommand):
+def _warm_up(program):
     gc.disable()
-    importlib.import_module("quorate.cli.main")
-    importlib.import_module(COMMANDS[subcommand].module)
-    if subcommand == "serve":  # both remember their results
+    for module in MODULES[program]:
+        importlib.import_module(module)
+    if program == "serve":  # both remember their results
         importlib.metadata.version("quorate")
         importlib.import_module("quorate.kv.lua.self_check").check_lua()
     gc.freeze()
@@ -45,9 +67,17 @@ def _fork_on_request():
                 os._exit(0)
             request = json.loads(data)
             if (middle := os.fork()) == 0:
+                from_child, to_middle = os.pipe()
                 if (child := os.fork()) == 0:
+                    if request["has_own_session"]:
+                        os.setsid()
+                    else:
+                        os.setpgid(0, request["group"])
+                    os.close(from_child)
+                    os.close(to_middle)
                     return request, streams
-                os.setpgid(child, request["group"])
+                os.close(to_middle)
+                os.read(from_child, 1)  # the test may signal the group as soon as it has the id
                 test.send(b"%d" % child)
                 os._exit(0)
             for stream in streams:
@@ -74,10 +104,13 @@ def _run(request, streams):
     os.chdir(request["directory"])
     if request["namespaces_of"] is not None:
         _enter_namespaces(request["namespaces_of"])
+    os.umask(request["umask"])
+    os.environ.clear()
     os.environ.update(request["environment"])
     match request["command"]:
         case [_, "-m", module, *arguments]:
             sys.argv = [module, *arguments]
+            sys.path.insert(0, str(Path.cwd()))
             runpy.run_module(module, run_name="__main__", alter_sys=True)
         case [_, "-P", script, *arguments]:
             sys.argv = [script, *arguments]

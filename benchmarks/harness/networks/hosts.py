@@ -25,7 +25,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Self
 
@@ -47,7 +47,7 @@ _ENVIRONMENT = {
     "PATH": f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin",  # where `ip` may stand
 }
 _KEEPER = Path(__file__).with_name("keeper.py")
-_ENTER = ("nsenter", "--preserve-credentials", "--user", "--net", "--mount", "--uts")
+ENTER = ("nsenter", "--preserve-credentials", "--user", "--net", "--mount", "--uts")
 _OUTSIDE = Path("/proc/self/ns/user")
 
 
@@ -68,31 +68,14 @@ def why_impossible() -> str | None:
     return f"no namespaces here: {tried.stderr.strip()}" if tried.returncode else None
 
 
-class Popen(subprocess.Popen[Any]):
-    """A child process that can run in the namespaces of another process.
-
-    Args:
-        namespaces_of: the id of a process whose user, network, mount and UTS namespaces to enter.
-    """
-
-    def __init__(
-        self, command: Sequence[str], *, namespaces_of: int | None = None, **options: Any
-    ) -> None:
-        if namespaces_of is not None:
-            command = [*_ENTER, f"--target={namespaces_of}", "--", *command]
-        super().__init__(command, **options)
-
-
 class Space:
     """The namespaces of a process, in which others can be started.
 
     Args:
         pid: of the process.
-        popen: starts the others.
     """
 
-    def __init__(self, pid: int, popen: type[Popen]) -> None:
-        self.popen = popen
+    def __init__(self, pid: int) -> None:
         self.pid = pid
         self._processes: list[subprocess.Popen[Any]] = []
 
@@ -104,7 +87,8 @@ class Space:
             options: for `subprocess.Popen`, but no working directory: that is `/`.
         """
         options = {"env": _ENVIRONMENT, "process_group": 0, **options}
-        process = self.popen([*map(str, command)], namespaces_of=self.pid, **options)
+        entering = (*ENTER, f"--target={self.pid}", "--")
+        process = subprocess.Popen([*entering, *map(str, command)], **options)
         self._processes.append(process)
         return process
 
@@ -164,7 +148,7 @@ class Host(Space):
         self.data_dir = directory / "data"
         self.node_program: tuple[str, ...] = QUORATE
         self._switch = switch
-        super().__init__(self._switch_on(), switch.popen)
+        super().__init__(self._switch_on())
 
     def _switch_on(self) -> int:
         """Makes the machine's namespaces and its line; returns the process that holds them."""
@@ -251,13 +235,12 @@ class Network:
     Args:
         count: how many hosts.
         directory: for the hosts' files; is made.
-        popen: starts the programs. Tests pass a subclass that starts nodes faster.
 
     Attributes:
         switch: has the bridge `switch`, and a port for each host with the host's name.
     """
 
-    def __init__(self, count: int, directory: Path, popen: type[Popen] = Popen) -> None:
+    def __init__(self, count: int, directory: Path) -> None:
         self._keeper = subprocess.Popen(
             [
                 *("unshare", "--map-root-user", "--net", "--mount", "--uts"),
@@ -270,7 +253,7 @@ class Network:
         )
         assert self._keeper.stdout is not None
         assert self._keeper.stdout.readline() == b"ready\n"
-        self.switch = Space(self._keeper.pid, popen)
+        self.switch = Space(self._keeper.pid)
         self.hosts: list[Host] = []
         try:
             self.switch.configure(

@@ -5,7 +5,6 @@ import shutil
 import socket
 
 import pytest
-from tests.support import forking
 from tests.support.cluster import has_caught_up
 from tests.support.eventually import HANG_S, eventually
 from tests.support.in_process import quorate
@@ -38,7 +37,7 @@ class Node:
     def start(self):
         own = [f"--id={self.number}", f"--data-dir={self.data_dir}"]
         with self._log.open("w") as log:
-            self.process = forking.Popen(
+            self.process = subprocess.Popen(
                 [*STEADY_QUORATE, "serve", "--initialize=c", "--rejoin", *own, *self.members],
                 stderr=log,
             )

@@ -14,7 +14,6 @@ from benchmarks.harness.jobs.defaults.libraries import LIBRARIES
 from benchmarks.harness.jobs.defaults.workload import Workload
 from benchmarks.harness.jobs.ledger import Ledger, now_s
 from benchmarks.harness.jobs.programs import INSTALLED
-from tests.support import forking
 from tests.support.eventually import HANG_S, eventually
 from tests.support.go_programs import HAS_GO_REDIS
 from tests.support.running import QUORATE
@@ -67,7 +66,7 @@ class Processes(contextlib.AbstractContextManager):
     def spawn(self, name, *command, **options):
         with (self.directory / f"{name}.log").open("ab") as log:
             options = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log} | options
-            process = forking.Popen(
+            process = subprocess.Popen(
                 command, cwd=self.directory, env=self.environment, process_group=0, **options
             )
         self._started.append(process)

@@ -72,9 +72,6 @@ class LocalCluster:
         secure: whether to use TLS and a password. The necessary files are created in `tls_dir`.
     """
 
-    popen: type[subprocess.Popen[bytes]] = subprocess.Popen
-    """Starts a node's process. A subclass may start it in another way."""
-
     def __init__(
         self,
         directory: Path,
@@ -188,7 +185,7 @@ class LocalCluster:
             with contextlib.suppress(FileExistsError):
                 os.close(create_file(path, os.O_WRONLY, 0o666))
             with path.open("ab") as log:
-                self._processes[node] = self.popen(
+                self._processes[node] = subprocess.Popen(  # noqa: S603 - our own program
                     self._command(node, join=join),
                     stdin=subprocess.PIPE,
                     stdout=log,
