@@ -94,7 +94,7 @@ def is_forked(process):
 def _execute(process, *arguments):
     """Creates the process of a `subprocess.Popen`."""
     options = _PARAMETERS.bind(process, *arguments).arguments
-    if isinstance(options["args"], str | os.PathLike) or any(
+    if isinstance(options["args"], str | bytes | os.PathLike) or any(
         options[name] != usual for name, usual in _USUAL_OPTIONS.items()
     ):
         return _execute_fresh(process, *arguments)
@@ -124,9 +124,9 @@ def _request_for(options):
     if command[: len(ENTER)] == [*ENTER]:
         target, _, *command = command[len(ENTER) :]
         namespaces_of = int(target.removeprefix("--target="))
-    while command[0] == "env":
+    while command[0] == "env" and any("=" not in word for word in command[1:]):
         del command[0]
-        while re.match(r"\w+=", command[0]):
+        while "=" in command[0]:
             name, _, value = command.pop(0).partition("=")
             environment[name] = value
     status = Path("/proc/self/status").read_text()
@@ -162,7 +162,7 @@ def _kind_of(command, environment):
         search_path == _USUAL_ENVIRONMENT.get("PYTHONPATH")
         or all(Path(each).is_relative_to(_ROOT) for each in (search_path or "").split(":"))
     )
-    return _Kind(python, search_path, program) if is_usual else None
+    return _Kind(python, search_path, program) if is_usual and Path(python).is_absolute() else None
 
 
 def _take_parent(kind):

@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 import socket
+import subprocess
 
 import pytest
 from tests.support.cluster import has_caught_up
