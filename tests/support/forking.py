@@ -10,7 +10,8 @@ fresh process, and so does one with unusual options or an unusual environment.
   for it like for any other child.
 - A forked process skips Python's startup, shares memory with its parent, and shows its parent's
   command line in `/proc`. Tests whose subject is startup, imports, signals or memory therefore need
-  the marker `fresh_processes`.
+  the marker `fresh_processes`. So do tests of a node's disk usage, because a forked node's log
+  segments are small.
 """
 
 import contextlib

@@ -41,17 +41,31 @@ MODULES = {
 }
 """What to import for each program. A child imports the rest, including the application itself."""
 _MAX_REQUEST_BYTES = 1024 * 1024
+_MAX_SEGMENT_BYTES = 2 * 1024 * 1024
 
 
 def _warm_up(program):
     gc.disable()
     for module in MODULES[program]:
         importlib.import_module(module)
-    if program == "serve":  # both remember their results
-        importlib.metadata.version("quorate")
-        importlib.import_module("quorate.kv.lua.self_check").check_lua()
+    if program == "serve":
+        _shorten_start_of_node()
     gc.freeze()
     gc.enable()
+
+
+def _shorten_start_of_node():
+    importlib.metadata.version("quorate")  # both remember their results
+    importlib.import_module("quorate.kv.lua.self_check").check_lua()
+
+    # A node fills a whole log segment with zeros, and reads it back.
+    config = sys.modules["quorate.server.config"]
+    segment_size_for = config.segment_size_for
+    config.segment_size_for = lambda bound: min(segment_size_for(bound), _MAX_SEGMENT_BYTES)
+
+    # A node's first collection would visit, and thus copy, all of its parent's objects.
+    unfreeze = gc.unfreeze
+    gc.unfreeze = lambda: setattr(gc, "unfreeze", unfreeze)
 
 
 def _fork_on_request():
