@@ -56,6 +56,8 @@ export PATH := $(CURDIR)/build/nodejs/bin:$(CURDIR)/build/prometheus/usr/bin:$(P
 
 # Tests start hundreds of processes. Without cached bytecode, each would compile all modules.
 unexport PYTHONDONTWRITEBYTECODE
+# Programs must work with buffered output, which is the default.
+unexport PYTHONUNBUFFERED
 
 ##@ Try Quorate
 

@@ -114,10 +114,13 @@ def test_a_closed_pipe_ends_silently(command):
 
 @pytest.mark.long
 @pytest.mark.skipif(not FULL.exists(), reason="the system has no /dev/full")
-def test_output_to_a_full_disk():
+def test_output_to_a_full_disk(monkeypatch):
+    """Python added its own error and exited with 120, unless its streams were unbuffered."""
+    monkeypatch.delenv("PYTHONUNBUFFERED", raising=False)
     ended = run_in_shell(f"{STATUS} > {FULL}")
     assert ended.returncode == 1
-    assert ended.stderr.startswith("quorate: error: No space left on device. Free some space")
+    (line,) = ended.stderr.splitlines()
+    assert line.startswith("quorate: error: No space left on device. Free some space")
 
 
 @pytest.mark.long

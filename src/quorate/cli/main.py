@@ -43,7 +43,20 @@ def main(context_object: object = None) -> NoReturn:
     anticipate_log_format(arguments, os.environ)
     if arguments and arguments[0] in COMMANDS:
         _import_without_collection(COMMANDS[arguments[0]].module)
-    sys.exit(run(arguments, context_object))
+    sys.exit(_flush_output(run(arguments, context_object)))
+
+
+def _flush_output(status: int) -> int:
+    """Writes the buffered output, or drops it if that fails. Returns the exit status.
+
+    Otherwise Python would try again at its exit, print its own error, and exit with 120.
+    """
+    try:
+        sys.stdout.flush()
+    except OSError as error:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        return status or _fail(explained(error), ExitStatus.FAILED)
+    return status
 
 
 def _import_without_collection(module: str) -> None:
