@@ -192,6 +192,7 @@ def test_other_users_of_kombu_load_only_the_alias(tmp_path):
     assert [name for name in modules if name.startswith("quorate")] == ["quorate_kombu"]
 
 
+@pytest.mark.fresh_processes
 @pytest.mark.processes
 @pytest.mark.parametrize("pool", ["gevent", *soak("prefork", "solo", "threads"), EVENTLET])
 def test_worker_with_only_the_url_can_fail_at_startup(tmp_path, pool):
@@ -210,6 +211,7 @@ app.conf.broker_connection_retry_on_startup = False
     assert "broker_connection_retry_on_startup" in done.stderr, done.stderr
 
 
+@pytest.mark.fresh_processes
 @pytest.mark.processes
 @pytest.mark.parametrize("pool", ["spawn", *soak(*POOLS), EVENTLET])
 def test_worker_needs_only_the_url(one_node, tmp_path, monkeypatch, capfd, pool):

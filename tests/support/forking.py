@@ -153,17 +153,26 @@ def _kind_of(command, environment):
         case ["-m", "quorate.cli", *_]:
             program = "command"
         case ["-m", module, *rest] if library := _JOB_LIBRARY.search(module):
-            if "gevent" in " ".join(rest):  # it has to patch modules before they are imported
+            if re.search("gevent|eventlet", " ".join(rest)):  # they patch before any import
                 return None
             program = library[1]
         case _:
             return None
     search_path = environment.get("PYTHONPATH")
-    is_usual = _read_at_import(environment) == _read_at_import(_USUAL_ENVIRONMENT) and (
-        search_path == _USUAL_ENVIRONMENT.get("PYTHONPATH")
-        or all(Path(each).is_relative_to(_ROOT) for each in (search_path or "").split(":"))
+    is_usual = (
+        Path(python).is_absolute()
+        and _read_at_import(environment) == _read_at_import(_USUAL_ENVIRONMENT)
+        and (search_path == _USUAL_ENVIRONMENT.get("PYTHONPATH") or _is_plain(search_path))
     )
-    return _Kind(python, search_path, program) if is_usual and Path(python).is_absolute() else None
+    return _Kind(python, search_path, program) if is_usual else None
+
+
+def _is_plain(search_path):
+    """Whether a PYTHONPATH outlasts the test, and runs no code of its own when Python starts."""
+    return all(
+        directory.is_relative_to(_ROOT) and not (directory / "sitecustomize.py").exists()
+        for directory in map(Path, (search_path or "").split(os.pathsep))
+    )
 
 
 def _take_parent(kind):

@@ -182,6 +182,7 @@ def test_only_settings_that_lose_their_effect_are_logged(node, tmp_path):
     ]
 
 
+@pytest.mark.fresh_processes  # the check reads the other's command line
 def test_a_node_is_ready_before_it_has_joined(node, start_as_service):
     addresses = (f"--client={node.client}", f"--peer={node.peer}")
     arguments = (*node.arguments[:-1], *addresses, f"--join=127.0.0.1:{free_ports(1)[0]}")
@@ -192,6 +193,7 @@ def test_a_node_is_ready_before_it_has_joined(node, start_as_service):
     assert "already in use" in refusal(*proxy, "--check", status=1)
 
 
+@pytest.mark.fresh_processes  # the check reads the other's command line
 def test_a_proxy_is_ready_without_a_cluster(node, start_as_service):
     arguments = ("proxy", f"--listen={node.client}", f"--servers={node.peer}")
     assert start_as_service(*arguments).startswith("READY=1\n")
