@@ -42,6 +42,21 @@ _passed = itertools.count()
 _RUNTIME_DIRECTORIES = pytest.StashKey[str]()
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(
+    collector: pytest.Collector,
+) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    """Lets every other worker import the files in reverse order. The tests are sorted afterwards.
+
+    In a fresh clone, the workers then share the work of compiling the files to bytecode.
+    """
+    report = yield
+    worker = getattr(collector.config, "workerinput", {}).get("workerid", "gw0")
+    if isinstance(collector, pytest.Dir) and int(worker.removeprefix("gw")) % 2:
+        report.result.reverse()
+    return report
+
+
 @pytest.hookimpl(tryfirst=True)  # xdist reads the groups in this hook too
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Deselects the tests for the other build of the core, and prepares the rest for workers."""
@@ -49,7 +64,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker(other)])
     items[:] = [item for item in items if not item.get_closest_marker(other)]
     # Real clients can leave threads behind, which would disturb tests that measure memory.
-    items.sort(key=starts_processes)
+    items.sort(key=lambda item: (starts_processes(item), item.path))
     for item in items:
         if (group := group_of(item)) is not None:
             item.add_marker(pytest.mark.xdist_group(group))

@@ -270,6 +270,7 @@ def test_no_node_answers():
     assert (verdict.is_safe, verdict.step, verdict.members) == (False, None, [])
 
 
+@pytest.mark.long
 def test_a_leader_whose_disk_has_stalled_needs_both_followers():
     """Such a leader goes on committing with its followers, and the check let one of them stop."""
     nodes = Cluster()

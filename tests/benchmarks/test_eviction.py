@@ -5,10 +5,11 @@ from statistics import fmean
 import pytest
 from benchmarks.micro.eviction import draw, exact_lru, exact_random, of_machine
 
+pytestmark = pytest.mark.long
+
 CAPACITY = 200
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lfu", "volatile-lru"])
 def test_policy_is_nearer_to_exact_lru_than_to_chance(policy):
     requests = draw(keys=2_000, requests=6_000, exponent=0.9, phases=1)

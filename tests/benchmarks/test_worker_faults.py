@@ -24,6 +24,7 @@ def outcome(**harm):
     return Outcome(counts, accepted=100, rejected=2, longest_call_s=1.5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("lines", "harm"),
     [

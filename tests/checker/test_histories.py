@@ -187,6 +187,7 @@ BAD = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("picture", GOOD.values(), ids=GOOD)
 def test_good_history_is_linearizable(picture):
     verdict = check(drawn(picture))

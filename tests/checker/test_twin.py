@@ -7,6 +7,8 @@ from tests.checker.histories import explains, is_linearizable
 
 from quorate.checker import Kind, Operation, Outcome, check
 
+pytestmark = pytest.mark.long
+
 # Few values and short times, so that operations overlap, repeat and depend on each other.
 ARGUMENTS = st.sampled_from([b"a", b"b", b""])
 VALUES = st.sampled_from([None, b"", b"a", b"b", b"ab", b"aa", b"ba"])
@@ -70,7 +72,6 @@ def nearly_right(draw):
     return draw(st.permutations(history))
 
 
-@pytest.mark.long
 @settings(max_examples=1500)
 @given(history=st.lists(operations(), min_size=1, max_size=6) | nearly_right())
 def test_search_agrees_with_twin(history):

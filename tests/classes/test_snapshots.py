@@ -219,6 +219,7 @@ def test_a_command_right_behind_a_round_of_comparison_waits_for_the_digest(clust
     assert digest
 
 
+@pytest.mark.long
 def test_the_snapshot_of_the_leader_replaces_one_that_a_follower_is_taking(cluster):
     leader = cluster.lead()
     follower = next(server for server in cluster.up if server is not leader)

@@ -41,6 +41,7 @@ def test_calls_wait_for_a_majority_and_keep_their_order(make, new_loop):
         runner.run(main())
 
 
+@pytest.mark.long
 async def test_wrong_calls_fail_alone(make):
     async with make(AsyncEmbeddedNode) as node:
         with pytest.raises(IndexError):
@@ -56,6 +57,7 @@ async def test_wrong_calls_fail_alone(make):
         assert await node.call(Shelf.put, "a") == 1
 
 
+@pytest.mark.long
 async def test_calls_without_a_leader_end_without_an_effect_and_say_why(make):
     async with make(AsyncEmbeddedNode, size=2) as node:
         hasty = node.with_timeout(0.001)
@@ -77,6 +79,7 @@ async def test_calls_without_a_leader_end_without_an_effect_and_say_why(make):
     assert [type(error) for error in await ended] == [NodeStoppedError] * 3
 
 
+@pytest.mark.long
 async def test_calls_under_way_finish_before_the_node_stops(make):
     async with make(AsyncEmbeddedNode) as node:
         await node.wait_for_leader()
@@ -85,6 +88,7 @@ async def test_calls_under_way_finish_before_the_node_stops(make):
     assert await calls == [1, 2, 3]
 
 
+@pytest.mark.long
 async def test_a_stopped_node_says_so_in_every_call(make):
     unlimited = resource.getrlimit(resource.RLIMIT_FSIZE)
     leaders = asyncio.Queue()

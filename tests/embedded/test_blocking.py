@@ -86,6 +86,7 @@ def test_calls_without_a_leader_end_at_a_timeout_ctrl_c_or_the_stop(make):
     assert [type(each.exception()) for each in waiting] == [NodeStoppedError] * 2
 
 
+@pytest.mark.long
 def test_a_slow_command_delays_others_but_keeps_no_timeout_from_ending(make, hooks):
     may_end = threading.Event()
     hooks.append(may_end.wait)
@@ -98,6 +99,7 @@ def test_a_slow_command_delays_others_but_keeps_no_timeout_from_ending(make, hoo
         assert other.result() == 2
 
 
+@pytest.mark.long
 def test_a_command_cannot_call_its_node(make, hooks):
     with make(EmbeddedNode) as node:
         hooks.append(partial(node.call, Shelf.count))
@@ -105,6 +107,7 @@ def test_a_command_cannot_call_its_node(make, hooks):
             node.call(Shelf.run_hooks)
 
 
+@pytest.mark.long
 def test_an_interrupted_command_stops_the_node_since_its_state_is_half_changed(make, hooks):
     def interrupt():
         raise KeyboardInterrupt
@@ -117,6 +120,7 @@ def test_an_interrupted_command_stops_the_node_since_its_state_is_half_changed(m
             node.call(Shelf.count)
 
 
+@pytest.mark.long
 def test_callbacks_may_block_and_call_the_node(make):
     events, may_end = queue.Queue(), threading.Event()
     node = make(EmbeddedNode)

@@ -148,12 +148,14 @@ async def test_failed_disk_stops_the_node(alone):
             await node.apply(b"1")
 
 
+@pytest.mark.long
 async def test_node_starts_again_after_it_has_stopped(alone):
     for total in (b"1", b"2"):
         async with alone as node:
             assert await node.apply(b"1") == total
 
 
+@pytest.mark.long
 async def test_calls_end_when_nothing_waits_for_the_nodes_end(new_node):
     node = await new_node(1).__aenter__()
     call = asyncio.create_task(node.apply(b"1"))  # there is no majority
@@ -181,6 +183,7 @@ async def test_old_copy_of_a_directory_stops_its_node(new_node, tmp_path):
         assert await one.query(None) == 2
 
 
+@pytest.mark.long
 async def test_a_query_between_two_commands(alone):
     """The node took the query for one of the key/value table, and stopped."""
     async with alone:

@@ -11,10 +11,11 @@ from tests.support.eventually import eventually
 from quorate import EmbeddedNode, IncompatibleClassError
 from quorate.runtime.net.local_ports import free_ports
 
+pytestmark = pytest.mark.long
+
 FIRST, SECOND = first_release(), second_release()
 
 
-@pytest.mark.long
 def test_a_class_that_is_too_old_does_not_start_and_leaves_the_data_alone(make):
     with make(EmbeddedNode, cls=SECOND) as node:
         node.call(SECOND.open, "a")

@@ -10,8 +10,9 @@ from tests.embedded.shelf import Shelf
 from quorate import CommandError, EmbeddedNode
 from quorate.protocol.status import NodeStatus
 
+pytestmark = pytest.mark.long
 
-@pytest.mark.long
+
 def test_options_are_plain_and_status_is_json(members, tmp_path):
     place = {"members": {1: members[1]}, "directory": tmp_path}
     with EmbeddedNode(Shelf, node="1", election_timeout=0.05, max_value_bytes=99, **place) as node:
@@ -45,7 +46,6 @@ asyncio.run(put())
 """
 
 
-@pytest.mark.long
 def test_node_under_gevent_works_or_refuses(members, tmp_path, pytestconfig):
     """The node's loop took the only thread, and the process froze."""
     program = [sys.executable, "-c", UNDER_GEVENT, members[1], tmp_path]

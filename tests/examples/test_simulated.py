@@ -14,6 +14,8 @@ from tests.support.soak import new_seeds
 
 from quorate.testing import SimulationError
 
+pytestmark = pytest.mark.long
+
 IN_CI = ("employer repeats a transfer without its key", "scheduler takes the next job from a set")
 
 
@@ -34,7 +36,6 @@ def load(tmp_path, monkeypatch):
         sys.modules.pop(module, None)
 
 
-@pytest.mark.long
 def test_page_has_a_test_that_passes(load, simulation, monkeypatch):
     monkeypatch.setenv("QUORATE_SEEDS", "1")
     files = dict(zip(["counter.py", "test_total.py"], programs_of("index.md")[:2], strict=True))
@@ -57,10 +58,7 @@ def test_example_passes(load, simulation, monkeypatch, example, test, seed):
 
 @pytest.mark.parametrize(
     "name",
-    [
-        pytest.param(name, marks=pytest.mark.long if name in IN_CI else pytest.mark.soak)
-        for name in MISTAKES
-    ],
+    [pytest.param(name, marks=() if name in IN_CI else pytest.mark.soak) for name in MISTAKES],
 )
 def test_mistake_is_found(load, simulation, name):
     mistake = MISTAKES[name]
@@ -69,7 +67,6 @@ def test_mistake_is_found(load, simulation, name):
         test(simulation)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("example", "test"),
     [

@@ -6,9 +6,10 @@ import pytest
 from tests.fuzz.command_targets import commands
 from tests.support.soak import new_seeds
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("seed", [0, *new_seeds(29)])
-@pytest.mark.long
 def test_any_words_are_harmless(seed):
     rng = random.Random(seed)
     for _ in range(10):

@@ -19,6 +19,8 @@ from tests.simulated_clusters.cluster import MS, SECOND, started
 
 import quorate
 
+pytestmark = pytest.mark.long
+
 SOURCE = Path(quorate.__file__).parent
 YEAR_US = 365 * 24 * 3_600 * SECOND
 OTHER_CLOCKS = {
@@ -44,7 +46,6 @@ def jump(*, is_leader):
     cluster.wait_for_agreement()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_leader", [True, False])
 def test_monotonic_clock_jump_expires_nothing(is_leader):
     jump(is_leader=is_leader)
@@ -69,7 +70,6 @@ def clocks_read():
                     pass
 
 
-@pytest.mark.long
 def test_no_module_reads_the_wall_clock():
     read = {(name, what) for name, what in clocks_read() if what not in {*OTHER_CLOCKS, "sleep"}}
     assert read == {

@@ -7,6 +7,8 @@ from quorate.protocol.replies import ErrorReply
 from quorate.raft.settings import Settings
 from quorate.simulator.machines.network import links_between
 
+pytestmark = pytest.mark.long
+
 AWAY = 20 * TIMEOUT
 
 
@@ -37,7 +39,6 @@ def rejoin(raft):
     cluster.wait_for_agreement()
 
 
-@pytest.mark.long
 def test_rejoining_node_deposes_no_leader():
     """1a. hashicorp/raft, pull request 530, and etcd-io/etcd#9241 ("Handling election storms").
 
@@ -73,7 +74,6 @@ def cut_one_link(raft):
     assert value_at(one, b"lonely") in ((None,) if reply.code == "NOTEXECUTED" else (None, b"x"))
 
 
-@pytest.mark.long
 def test_one_failed_link_deposes_no_leader():
     """1b. Cloudflare, 2020-11-02: https://blog.cloudflare.com/a-byzantine-failure-in-the-real-world
 
@@ -105,7 +105,6 @@ def cut_off_in_part(raft):
     cluster.wait_for_agreement()
 
 
-@pytest.mark.long
 def test_nodes_with_one_link_depose_no_leader():
     """1c. "Raft does not Guarantee Liveness in the face of Network Faults", on that incident:
     https://decentralizedthoughts.github.io/2020-12-12-raft-liveness-full-omission/
@@ -138,7 +137,6 @@ def connect_only_one(raft, *, seed=1):
     cluster.wait_for_agreement()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_only_connected_node_is_elected(seed):
     """1d. The opposite case: all links fail except those of one follower. If the leader went on
@@ -153,7 +151,6 @@ def test_only_connected_node_is_elected(seed):
 # ---------------------------------------------------------------------- 2: a lower term
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_node_of_lower_term_catches_up(seed):
     """2. etcd-io/etcd#8243 ("Node with smaller term can get stuck in election when PreVote is

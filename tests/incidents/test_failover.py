@@ -6,10 +6,11 @@ from tests.simulated_clusters.cluster import MS, SECOND, settings, started, valu
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
 
+pytestmark = pytest.mark.long
+
 # ---------------------------------------------------------------------- 7: a leader starts empty
 
 
-@pytest.mark.long
 def test_new_leader_has_all_data():
     """7. RedisLabs/redisraft#14 ("Total data loss on failover"), found by Jepsen:
     https://jepsen.io/analyses/redis-raft-1b3fbf6
@@ -62,7 +63,6 @@ ONE_BY_ONE = Settings(max_committed_bytes=1)
 """Each entry is applied by itself, so that servers can die between any two."""
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("snapshots", [EVERY_ENTRY, SnapshotSettings()], ids=["many", "none"])
 def test_crash_applies_each_entry_once(snapshots):
     """8. etcd-io/etcd#13766 and its postmortem (etcd-io/etcd, pull request 13967): "consistent

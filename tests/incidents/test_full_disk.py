@@ -17,6 +17,8 @@ from tests.simulated_clusters.cluster import MS, TIMEOUT, settings, started, val
 from quorate.replica.settings import SnapshotSettings
 from quorate.verification.swarm.rare_events import count_rare_events
 
+pytestmark = pytest.mark.long
+
 SETTINGS = settings(
     snapshots=SnapshotSettings(max_raft_state=10_000, retry_us=100 * MS), segment_size=4_096
 )
@@ -74,14 +76,12 @@ def fill_disk(*, victim_leads, free_bytes):
     load.check()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("victim_leads", [False, True])
 def test_node_recovers_from_full_disk(victim_leads):
     for free_bytes in (0, 100, 700, 2_500):
         fill_disk(victim_leads=victim_leads, free_bytes=free_bytes)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("victim_leads", [False, True])
 @pytest.mark.interpreted
 def test_disk_freed_in_time_stops_no_node(victim_leads):

@@ -21,6 +21,8 @@ from quorate.protocol.replies import ErrorReply
 from quorate.raft.settings import Settings
 from quorate.simulator.machines.network import links_between
 
+pytestmark = pytest.mark.long
+
 SHORT_TIMEOUTS = Settings(
     election_timeout_us=100 * MS, heartbeat_interval_us=20 * MS, append_timeout_us=30 * MS
 )
@@ -114,7 +116,6 @@ def measure_election(seed, *, clock_goes_on):
 
 
 @pytest.mark.parametrize("clock_goes_on", [True, False])
-@pytest.mark.long
 def test_paused_leader_serves_no_stale_read(clock_goes_on):
     for seed, later in enumerate(range(0, 4 * DELAY, 20 * MS), start=1):
         load = Load(seed)

@@ -7,6 +7,8 @@ from quorate.protocol.replies import ErrorReply
 from quorate.raft.settings import Settings
 from quorate.simulator.settings import PERFECT, NetworkFaults
 
+pytestmark = pytest.mark.long
+
 # ---------------------------------------------------------------------- 5: crossed replies
 
 SHORT_TIMEOUTS = Settings(
@@ -76,7 +78,6 @@ def forward_many_writes(seed):
     cluster.wait_for_agreement()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_forwarded_replies_are_not_crossed(seed):
     """5. RedisLabs/redisraft#26 ("Crossed wires with follower-proxy") and pull request 27, found by
@@ -151,7 +152,6 @@ def write_and_fail(fault, moment_us):
     return outcomes
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("fault", FAULTS)
 def test_not_executed_never_takes_effect(fault):
     """6. RedisLabs/redisraft#23 ("Aborted reads with NOLEADER"), found by Jepsen:

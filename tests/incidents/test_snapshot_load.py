@@ -20,6 +20,8 @@ from tests.simulated_clusters.cluster import MS, SECOND, settings, started, valu
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
 
+pytestmark = pytest.mark.long
+
 PIECES = 4
 LARGE = 60_000
 """The length of each of `PIECES` values: a snapshot has as many sections and pieces."""
@@ -78,7 +80,6 @@ class Load:
             assert len(value) == LARGE
 
 
-@pytest.mark.long
 def test_node_dies_receiving_a_snapshot():
     load = Load()
     for piece, power in product(range(1, PIECES + 1), (False, True)):
@@ -88,7 +89,6 @@ def test_node_dies_receiving_a_snapshot():
         load.check()
 
 
-@pytest.mark.long
 def test_node_dies_reading_a_snapshot():
     load = Load()
     hits = 0

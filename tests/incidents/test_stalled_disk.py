@@ -15,6 +15,8 @@ from tests.simulated_clusters.cluster import MS, SECOND, TIMEOUT, settings, star
 
 from quorate.replica.settings import SessionLimits
 
+pytestmark = pytest.mark.long
+
 STALL = 10 * SECOND
 SETTINGS = settings(sessions=SessionLimits(ttl_ms=3_000, protected_ms=100))
 """Unused sessions expire during the stall."""
@@ -41,7 +43,6 @@ def check_exactly_once(cluster, calls, *, within_us):
     cluster.wait_for_agreement()
 
 
-@pytest.mark.long
 def test_stalled_disk_deposes_no_leader():
     cluster = started(settings=SETTINGS)
     leader = cluster.leader
@@ -52,7 +53,6 @@ def test_stalled_disk_deposes_no_leader():
     check_exactly_once(cluster, calls, within_us=20 * MS)
 
 
-@pytest.mark.long
 def test_stalled_process_loses_leadership():
     cluster = started(settings=SETTINGS)
     leader = cluster.leader
@@ -66,7 +66,6 @@ def test_stalled_process_loses_leadership():
     check_exactly_once(cluster, calls, within_us=3 * TIMEOUT)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_paused", [False, True])
 def test_isolated_stalled_leader_serves_nothing(is_paused):
     """#13527: the machine had lost its volume and its network."""

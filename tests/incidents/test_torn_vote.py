@@ -19,6 +19,8 @@ from quorate.raft.configuration import NodeId
 from quorate.raft.messages import RequestVote
 from quorate.simulator.cluster import SimulatedCluster
 
+pytestmark = pytest.mark.long
+
 VOTER = NodeId(3)
 TERMS = 45
 """The records of as many terms fill several sectors."""
@@ -51,7 +53,6 @@ class Voter:
         return state.term, state.voted_for
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_torn_vote_is_no_vote(seed):
     voter = Voter(seed)

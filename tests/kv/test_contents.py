@@ -5,6 +5,8 @@ from tests.kv.server import START_MS, Server
 
 from quorate.kv.formats.section import KeyspaceHash
 
+pytestmark = pytest.mark.long
+
 MANY = 3_000
 LONG = 3 * 1024 * 1024
 
@@ -35,7 +37,6 @@ def filled(order=range(MANY)):
     return server
 
 
-@pytest.mark.long
 def test_the_order_of_writes_and_a_restore_make_no_difference():
     server = filled()
     assert server.read("EXISTS", "set", "hash", "sorted", "list", "long") == 5
@@ -44,7 +45,6 @@ def test_the_order_of_writes_and_a_restore_make_no_difference():
     assert hash_of(server) == hash_of(other) == hash_of(server.restart())
 
 
-@pytest.mark.long
 def test_the_buckets_of_removed_keys_make_no_difference():
     server = filled()
     removed = [f"name-{number}-{'x' * 300}" for number in range(MANY) if number % 4]
@@ -55,7 +55,6 @@ def test_the_buckets_of_removed_keys_make_no_difference():
 FIRST = f"name-0-{'x' * 300}"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("one", "other"),
     [

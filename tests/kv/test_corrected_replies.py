@@ -56,6 +56,7 @@ def test_reply(lines, before, corrected):
     assert (last_reply(6, lines), last_reply(7, lines)) == (before, corrected)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("lines", "before", "corrected"),
     [

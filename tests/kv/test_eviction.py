@@ -183,6 +183,7 @@ def test_ttl_takes_the_nearest_deadline_of_all_databases():
     assert kept == list(range(1150 - len(kept), 1150))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", VOLATILE)
 def test_volatile_policy_finds_few_deadlines_at_once_and_then_refuses(policy):
     server = cache(policy, 0)

@@ -1,8 +1,12 @@
+import pytest
+
 from quorate.lab.environment.costs import Costs
 from quorate.lab.environment.world import Edition, LabWorld
 from quorate.lab.kv.harness import KvTest
 from quorate.simulator.machines.scheduler import Scheduler
 from quorate.simulator.machines.tasks import Tasks
+
+pytestmark = pytest.mark.long
 
 COSTS = Costs(hop_us=0, request_us=20, command_us=0, turn_us=25, write_us=0, rewrite_us_per_kib=0)
 """Requests that were sent together arrive over several turns, and one or more in each."""

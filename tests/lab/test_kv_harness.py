@@ -40,6 +40,7 @@ async def test_only_leader_serves_clerks(world):
         assert reply == (b"$-1\r\n" if server == leader else b"-NOTLEADER no leader is known\r\n")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("setup", [PLAIN, DEFAULTS], ids=["plain", "defaults"])
 @in_world
 async def test_every_server_serves_with_forwarding(world, setup):
@@ -248,6 +249,7 @@ async def test_default_clerk_writes_through_a_follower_until_it_is_partitioned(w
     assert await clerk.get("k") == "12"
 
 
+@pytest.mark.long
 @in_world
 async def test_clerk_waits_at_minority(world):
     test = KvTest(world, 3)
@@ -263,6 +265,7 @@ async def test_clerk_waits_at_minority(world):
     assert await get == "1"
 
 
+@pytest.mark.long
 @in_world
 async def test_plain_client_never_repeats_unknown_write(world):
     test = KvTest(world, 3, PLAIN, unreliable=True)

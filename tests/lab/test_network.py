@@ -258,6 +258,7 @@ async def durations_of_failures(world):
     return [await each for each in calls]
 
 
+@pytest.mark.long
 @in_world
 async def test_undelivered_call_fails_within_100_ms(world):
     durations = await durations_of_failures(world)
@@ -273,6 +274,7 @@ async def test_long_delays_last_up_to_7_s(world):
     assert sum(durations) / len(durations) == pytest.approx(3_500 * MS, rel=0.05)
 
 
+@pytest.mark.long
 @in_world
 async def test_long_reordering_delays_two_in_three(world):
     start_server(world)

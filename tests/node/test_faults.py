@@ -12,6 +12,8 @@ from quorate.node.limits import NodeLimits
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SessionLimits, SnapshotSettings
 
+pytestmark = pytest.mark.long
+
 SECOND = 1_000_000
 LIMITS = NodeLimits(own_window=8, session_keepalive_us=5 * SECOND)
 SESSION_LIMITS = SessionLimits(ordered_window=10, ttl_ms=20_000)
@@ -127,7 +129,6 @@ class World:
         return value
 
 
-@pytest.mark.long
 @settings(max_examples=settings().max_examples // 5, deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_plain_connections_keep_promises(
@@ -142,7 +143,6 @@ def test_plain_connections_keep_promises(
     check_promises(value, world.everything_sent)
 
 
-@pytest.mark.long
 @settings(max_examples=settings().max_examples // 25, deadline=None)
 @given(seed=st.integers(0, 2**32))
 def test_call_takes_effect_once(seed):

@@ -4,6 +4,8 @@ import pytest
 from tests.node.memory_cluster import SECOND, Cluster, encode
 from tests.node.test_slices import LONG_WRITE, Timer, await_replies, sending, step_until
 
+pytestmark = pytest.mark.long
+
 SET = encode("SET", "k", "v", "PX", 1_000)
 
 
@@ -40,7 +42,6 @@ def executes_a_long_command(cluster, slow):
     step_until(cluster, lambda: slow.node.state.is_entry_open)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("delay", [replays_its_log, loads_its_snapshot, executes_a_long_command])
 def test_key_expires_on_a_follower(delay):
     cluster = Cluster()

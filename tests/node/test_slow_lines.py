@@ -8,13 +8,14 @@ from quorate.raft.messages import Forward
 from quorate.replica.replica import ReplicaLimits
 from quorate.wire.announcement import LEVELS
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(params=[LEVEL_1, LEVELS], ids=str)
 def levels(request):
     return request.param
 
 
-@pytest.mark.long
 def test_forwarded_bytes_are_limited(cluster, levels):
     """Writes that had timed out once stayed in memory for as long as the line was busy.
 

@@ -26,13 +26,12 @@ from tests.planted_bugs.plants import scenario_plants as plants
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
 
-pytestmark = pytest.mark.interpreted
+pytestmark = [pytest.mark.interpreted, pytest.mark.long]
 
 FIGURE_2 = Settings(pre_vote=False, check_quorum=False)
 """Raft as in Figure 2 of the paper, which has the problems of the first scenarios."""
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("scenario", "raft"),
     [
@@ -92,12 +91,7 @@ BUGS = [
     (replica_plants.entries_applied_again, "different states", crash),
     (plants.snapshot_index_too_low, DIFFERENT_LOGS, crash_with_snapshots),
     (snapshot_plants.snapshot_has_commit_index, DIFFERENT_LOGS, crash_with_snapshots),
-    pytest.param(
-        plants.leader_waits_for_lost_piece,
-        f"piece 1 does not arrive|{DIFFERENT_LOGS}",
-        receiving,
-        marks=pytest.mark.long,
-    ),
+    (plants.leader_waits_for_lost_piece, f"piece 1 does not arrive|{DIFFERENT_LOGS}", receiving),
     (plants.leader_never_repeats_pieces, DIFFERENT_LOGS, receiving),
     (snapshot_plants.snapshot_not_synced, FORGOTTEN, receiving),
     (plants.partial_state_installed, "different states", reading),
@@ -108,7 +102,6 @@ BUGS = [
 ]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("plant", "symptom", "scenario"), BUGS)
 def test_scenario_finds_its_bug(plant, symptom, scenario):
     failure = describe_failure(plant, scenario)

@@ -76,6 +76,7 @@ def test_draining_proxy_shows_arqs_queue_to_a_dashboard():
     assert client.call("ZRANGEBYSCORE arq:queue -inf 5 LIMIT 0 9") == [[b"job"]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "commands",
     [

@@ -13,6 +13,7 @@ def rig():
     return rig
 
 
+@pytest.mark.long
 def test_open_link_admits_no_client_with_an_outdated_password(rig):
     rig.admin.call("ACL SETUSER u <p >q")
     replies = rig.connect().call("AUTH u p; GET u; AUTH u q; GET u")

@@ -92,6 +92,7 @@ def test_client_that_half_closes_gets_the_replies_before_its_pop(rig, script, re
     assert rig.connect().call("LLEN l") == [1]
 
 
+@pytest.mark.long
 def test_worker_is_recognized_by_a_write_behind_a_read(rig):
     crash_before_reply(rig, rig.client, "EXISTS a; HSET rq:worker:w state busy")
     rig.run(10)

@@ -17,6 +17,8 @@ from quorate.codec.batch import (
 from quorate.replica.sessions import SessionTable
 from quorate.replica.settings import SessionLimits
 
+pytestmark = pytest.mark.long
+
 LIMITS = SessionLimits(
     window=4,
     ordered_window=6,
@@ -180,7 +182,6 @@ steps = st.builds(
 )
 
 
-@pytest.mark.long
 @given(st.lists(steps, max_size=40))
 def test_sessions_equal_twin(steps):
     table, machine = SessionTable(LIMITS), Machine()
@@ -207,7 +208,6 @@ def test_sessions_equal_twin(steps):
         assert machine.executed == model.machine.executed
 
 
-@pytest.mark.long
 @given(owner=st.sampled_from([0, 1]), data=st.data())
 def test_repeated_write_takes_effect_once(owner, data):
     """An owner that keeps its window, over a log that duplicates and reorders its submissions."""

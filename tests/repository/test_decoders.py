@@ -20,6 +20,8 @@ import pytest
 
 from quorate.raft.entry import Entry
 
+pytestmark = pytest.mark.long
+
 PACKAGE = Path(__file__).parents[2] / "src/quorate"
 
 SAFE_AT_FIRST_USE = (
@@ -76,7 +78,6 @@ import_and_decode()
 """
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "program", [SWITCHING_THREADS, IMPORTING_THREADS], ids=["same module", "two modules"]
 )
@@ -92,7 +93,6 @@ def analyses_a_type(call):
     )
 
 
-@pytest.mark.long
 def test_no_function_builds_a_decoder():
     places = {
         f"{path.relative_to(PACKAGE)}:{node.lineno}"
@@ -153,7 +153,6 @@ def all_decoders():
     ]
 
 
-@pytest.mark.long
 def test_a_class_that_several_modules_decode_has_a_decoder_in_its_own_module():
     """If this fails, add `msgspec.msgpack.Decoder(TheClass)` at the end of the class's module."""
     decoders = all_decoders()

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.long
+
 (NAMES,) = Path(__file__).with_name("released_names").glob("*.txt")
 
 
@@ -31,7 +33,6 @@ def check_parameters(function, released):
     )
 
 
-@pytest.mark.long
 @pytest.mark.interpreted  # compiled classes have no signatures
 def test_released_names_and_parameters_exist():
     broken = {}

@@ -119,6 +119,7 @@ def test_what_is_acknowledged_is_on_the_disk(new_server: NewServer, run_on_loop:
     run_on_loop(read)
 
 
+@pytest.mark.long
 def test_a_slow_disk_holds_up_writes_but_nothing_else_and_quick_ones_follow(
     new_server: NewServer, disk: WatchedDisk, run_on_loop: Run
 ) -> None:

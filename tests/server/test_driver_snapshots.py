@@ -10,6 +10,8 @@ from quorate.server.disk.restoring import SECTIONS_AT_A_TIME
 from quorate.storage.errors import DiskFullError
 from quorate.wire.resp_client import encode_command
 
+pytestmark = pytest.mark.long
+
 EAGER = SnapshotSettings(max_raft_state=20_000)
 OFTEN = SnapshotSettings(max_raft_state=20_000, pause_us=0, retry_us=1)
 
@@ -49,7 +51,6 @@ async def fill(server, *, keys, size):
     client.close()
 
 
-@pytest.mark.long
 async def test_snapshots_replace_the_log(new_server, disk):
     async with new_server(snapshots=OFTEN, segment_size=8192) as server:
         seen = set()
@@ -69,7 +70,6 @@ async def test_snapshots_replace_the_log(new_server, disk):
         client.close()
 
 
-@pytest.mark.long
 async def test_a_full_disk_costs_only_the_snapshot(new_server, disk):
     def full_for_snapshots():
         if threading.current_thread().name.startswith("snapshots"):
@@ -86,7 +86,6 @@ async def test_a_full_disk_costs_only_the_snapshot(new_server, disk):
         assert server.failure is None
 
 
-@pytest.mark.long
 async def test_a_large_state_is_restored_in_steps(new_server):
     sections = 10 * SECTIONS_AT_A_TIME
 

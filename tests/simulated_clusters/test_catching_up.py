@@ -18,6 +18,8 @@ from quorate.replica.settings import SnapshotSettings
 from quorate.simulator.cluster import address_of
 from quorate.simulator.settings import ServerSettings
 
+pytestmark = pytest.mark.long
+
 LIMIT = 30_000
 FACTOR = 8
 WRITTEN_MEANWHILE = LIMIT
@@ -86,7 +88,6 @@ class Load(SnapshotCluster):
         return self.leader.driver.store.raft_state_bytes <= LIMIT
 
 
-@pytest.mark.long
 def test_follower_catches_up_under_load():
     """Snapshots are due five times as fast as one is sent."""
     load = Load()
@@ -103,7 +104,6 @@ def test_follower_catches_up_under_load():
     load.check()
 
 
-@pytest.mark.long
 def test_log_is_limited_while_sending():
     load = Load()
     load.leave_behind()
@@ -112,7 +112,6 @@ def test_log_is_limited_while_sending():
     assert 3 * LIMIT < load.largest <= FACTOR * LIMIT + WRITTEN_MEANWHILE
 
 
-@pytest.mark.long
 def test_impatient_leader_never_succeeds():
     snapshots = msgspec.structs.replace(SNAPSHOTS, sending_factor=1)
     node = msgspec.structs.replace(SETTINGS.node, snapshots=snapshots)
@@ -124,7 +123,6 @@ def test_impatient_leader_never_succeeds():
     load.check()
 
 
-@pytest.mark.long
 def test_log_does_not_wait_for_too_slow_follower():
     load = Load()
     load.leave_behind()
@@ -136,7 +134,6 @@ def test_log_does_not_wait_for_too_slow_follower():
     load.check()
 
 
-@pytest.mark.long
 def test_slow_follower_catches_up_although_the_limit_is_low():
     snapshots = SnapshotSettings(max_raft_state=LIMIT, pause_us=0)
     node = msgspec.structs.replace(SETTINGS.node, snapshots=snapshots)
@@ -148,7 +145,6 @@ def test_slow_follower_catches_up_although_the_limit_is_low():
     load.check()
 
 
-@pytest.mark.long
 def test_log_does_not_wait_for_unreachable_follower():
     load = Load()
     load.leave_behind()

@@ -9,10 +9,11 @@ from quorate.simulator.settings import RunOptions
 from quorate.simulator.violations import InvariantError
 from quorate.verification.swarm.world import World
 
+pytestmark = pytest.mark.long
+
 OPTIONS = RunOptions(seed=1, seconds=4, tempo=6)
 
 
-@pytest.mark.long
 def test_replicas_are_compared():
     world = World(OPTIONS)
     assert world.run().happened["comparisons begun"] > 0
@@ -21,7 +22,6 @@ def test_replicas_are_compared():
     assert 2 * sum(status.comparison.replies_index > 0 for status in statuses) > len(statuses)
 
 
-@pytest.mark.long
 @pytest.mark.interpreted
 @pytest.mark.parametrize(
     ("key", "alarm"), [(b"unused", "its contents at index"), (b"key-0", "its replies to entry")]

@@ -17,8 +17,9 @@ from quorate.client.core.errors import ClerkError
 from quorate.simulator.client_drivers import SimulatedDriver
 from quorate.simulator.cluster import SimulatedCluster
 
+pytestmark = pytest.mark.long
 
-@pytest.mark.long
+
 @pytest.mark.parametrize("timeout_us", [30_000, 3 * SECOND])
 @pytest.mark.parametrize("operation", [operations.get("k"), operations.put("k", "v")])
 def test_stream_of_timed_calls_is_served_again_within_a_second(operation, timeout_us):

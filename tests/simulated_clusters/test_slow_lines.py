@@ -17,6 +17,8 @@ from quorate.simulator.cluster import address_of
 from quorate.verification.swarm.workloads.appends import LargeValuesClient
 from quorate.verification.swarm.workloads.base import ClientSetup
 
+pytestmark = pytest.mark.long
+
 MEGABYTE = 1_000_000
 MBIT = 1_000_000 // 8
 
@@ -53,14 +55,12 @@ def count_leaders_and_copies(monkeypatch, nodes, mbit_per_s):
     return cluster.invariants.leaders, max(copies.values())
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("nodes", [3, 5])
 @pytest.mark.parametrize("mbit_per_s", [4, 10])
 def test_large_values_cost_no_leader(monkeypatch, nodes, mbit_per_s):
     assert count_leaders_and_copies(monkeypatch, nodes, mbit_per_s) == (1, 1)
 
 
-@pytest.mark.long
 @pytest.mark.interpreted
 def test_without_pieces_they_do(monkeypatch):
     monkeypatch.setattr("quorate.wire.peer_link.LARGE_MESSAGE_BYTES", 100 * MEGABYTE)
@@ -70,7 +70,6 @@ def test_without_pieces_they_do(monkeypatch):
     assert leaders > 1 or copies > 1
 
 
-@pytest.mark.long
 def test_leader_that_hears_nobody_steps_down():
     """It once kept leading, because it resent a large entry and counted the receipts as contact."""
     cluster = started()
@@ -82,7 +81,6 @@ def test_leader_that_hears_nobody_steps_down():
     assert cluster.call(cluster.wait_for_leader(*followers), "SET", "k", "v") == b"OK"
 
 
-@pytest.mark.long
 def test_follower_that_cannot_send_answers_its_clients():
     """They once waited for ever, because the leader kept resending a large entry."""
     cluster = started()
@@ -104,7 +102,6 @@ class Connection:
         self.reply += bytes(data)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("writers", [1, 8])
 def test_forwarded_writes_get_through_behind_minutes_of_large_values(writers):
     cluster = started(3, settings=settings(segment_size=4 * MEGABYTE))

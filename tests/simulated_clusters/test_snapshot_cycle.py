@@ -16,6 +16,8 @@ from tests.simulated_clusters.cluster import MS
 from tests.simulated_clusters.snapshot_cluster import VICTIM, SnapshotCluster, has_applied
 from tests.support.soak import new_seeds
 
+pytestmark = pytest.mark.long
+
 
 class Result(NamedTuple):
     """Whether the power failed at all, and what happened on the victim."""
@@ -117,17 +119,14 @@ SNAPSHOTS = (
 OWN_ENTRIES = (("snapshots received", 1), ("own entries replaced", 1))
 
 
-@pytest.mark.long
 def test_power_fails_at_each_operation():
     assert fail_at_each_operation(run_script, *SNAPSHOTS, seed=1) >= 30
 
 
-@pytest.mark.long
 def test_power_fails_in_a_start():
     assert fail_at_each_operation(run_script, *SNAPSHOTS, seed=1, in_start=True) >= 8
 
 
-@pytest.mark.long
 def test_power_fails_on_a_deposed_leader():
     assert fail_at_each_operation(run_deposed_leader, *OWN_ENTRIES, seed=1) >= 10
 
@@ -139,7 +138,6 @@ def test_power_fails_on_many_seeds(seed):
     fail_at_each_operation(run_deposed_leader, *OWN_ENTRIES, seed=seed)
 
 
-@pytest.mark.long
 def test_restarted_server_has_not_applied_all():
     """A run must not end while its servers have applied equally little.
 

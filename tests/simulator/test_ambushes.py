@@ -8,6 +8,8 @@ from tests.simulated_clusters.snapshot_cluster import VICTIM, SnapshotCluster
 
 from quorate.simulator.faults.ambushes import LeaderAmbush, SnapshotAmbush
 
+pytestmark = pytest.mark.long
+
 
 def run_with(ambush, cluster, duration_us):
     def after_event():
@@ -23,7 +25,6 @@ def busy_cluster(seed):
     return cluster
 
 
-@pytest.mark.long
 def test_leader_ambush_hits_new_leaders():
     cluster = busy_cluster(seed=1)
     terms = []
@@ -46,7 +47,6 @@ def test_leader_ambush_hits_new_leaders():
     assert sorted(set(terms)) == terms
 
 
-@pytest.mark.long
 def test_snapshot_ambush_hits_at_many_points():
     parts_written = set()
     for seed in range(6):

@@ -6,6 +6,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.long
+
 SCRIPT = """
 import sys
 import msgspec
@@ -28,7 +30,6 @@ def run_with_hash_seed(hash_seed, *arguments):
     ).stdout
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "options",
     [
@@ -45,7 +46,6 @@ def test_seed_determines_the_run(options):
     assert run != run_with_hash_seed("1", "8", *options)
 
 
-@pytest.mark.long
 def test_collector_of_lua_does_not_decide_where_slices_end():
     """Its number of steps depends on addresses, and each step drew from the seed's generator."""
     runs = {run_with_hash_seed(hash_seed, "4", "scripts", "slices") for hash_seed in "12"}

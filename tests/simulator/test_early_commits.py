@@ -6,10 +6,11 @@ import pytest
 
 from quorate.simulator.cluster import ManualClient, SimulatedCluster, address_of
 
+pytestmark = pytest.mark.long
+
 DISTANCE_US = 10_000
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("command", ["GET k", "SET k v", "PUBLISH channel message"])
 def test_follower_answers_after_one_round_trip(command):
     cluster = SimulatedCluster()

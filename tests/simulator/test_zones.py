@@ -6,10 +6,11 @@ import pytest
 
 from quorate.simulator.cluster import ManualClient, SimulatedCluster, address_of
 
+pytestmark = pytest.mark.long
+
 DISTANCE_US = 10_000
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("command", "zone_offset", "round_trips"),
     [("PING", 0, 0), ("PING", 1, 1), ("SET k v", 0, 1), ("SET k v", 2, 2)],

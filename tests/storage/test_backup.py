@@ -147,6 +147,7 @@ OTHER_FILES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", OTHER_FILES)
 def test_other_file(kind):
     data, text = OTHER_FILES[kind]

@@ -96,6 +96,7 @@ def test_examination_writes_nothing():
     )
 
 
+@pytest.mark.long
 def test_examination_of_a_newer_snapshot(disk):
     store = survivor(disk)
     snapshot(store, 9, 4)

@@ -48,6 +48,7 @@ def error_of(data):
     return str(raised.value)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", VALUES)
 def test_encoding(name):
     code, value, expected = VALUES[name]

@@ -85,6 +85,7 @@ class Line:
 MBIT = 1_000_000 // 8
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("speed", [MBIT // 2, 2 * MBIT, 10 * MBIT, 100 * MBIT, 1000 * MBIT])
 def test_heartbeats_pass_large_messages(speed):
     line = Line(bytes_per_s=speed)

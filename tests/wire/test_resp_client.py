@@ -75,6 +75,7 @@ MALFORMED = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("data", "replies"), WELL_FORMED.values(), ids=WELL_FORMED.keys())
 def test_valid_replies(data, replies):
     assert parse([data]) == (replies, None)
@@ -112,6 +113,7 @@ def test_texts_that_the_shell_prints(data, text):
     assert parse([data]) == ([], f"Protocol error: {text}")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "element", [b":1\r\n", b"*0\r\n", b"_\r\n", b"-E\r\n", b"%1\r\n_\r\n_\r\n"]
 )

@@ -137,6 +137,7 @@ def test_valid_requests(data, requests):
     assert parse([PING + data]) == ([[b"PING"], *requests], None)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("data", "fault"), MALFORMED.values(), ids=MALFORMED.keys())
 def test_malformed_request_is_refused(data, fault):
     error = f"Protocol error: {fault}"

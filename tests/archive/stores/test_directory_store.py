@@ -72,6 +72,7 @@ def test_remove_takes_empty_folders_away(tmp_path):
     assert below(tmp_path) == []
 
 
+@pytest.mark.long
 def test_put_and_listing_survive_the_removal_of_their_folders(tmp_path):
     def work(number):
         store, name = DirectoryStore(tmp_path), f"a/b/c/{number}"

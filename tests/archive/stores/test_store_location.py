@@ -32,6 +32,7 @@ def test_relative_folder_is_fixed_and_not_made(tmp_path, monkeypatch, name):
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("location", "advice"),
     [

@@ -148,6 +148,7 @@ def test_a_field_of_a_later_release_does_not_undo_a_raise_in_its_replay():
     assert len(cluster.compare()) == 1
 
 
+@pytest.mark.long
 def test_an_upgrade_that_fails_on_all_members_is_skipped():
     class Bank(SECOND_RELEASE, version=2):
         def upgrade(self, _version):
@@ -227,6 +228,7 @@ def test_a_skipped_version_is_upgraded_to_but_a_new_cluster_needs_no_upgrade():
     assert (cluster.versions, cluster.instance(1).upgrades) == ([3, 3, 3], [])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("snapshots", [(), (1,)])
 def test_a_release_that_is_too_old_stops(snapshots):
     cluster = ClassCluster(SECOND_RELEASE)

@@ -15,6 +15,8 @@ from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.store import Store
 
+pytestmark = pytest.mark.long
+
 ADDRESSES = ("--client=127.0.0.1:1", "--peer=127.0.0.1:2")
 DAY_MS = 86_400_000
 TIME_MS = 70_000
@@ -55,7 +57,6 @@ def execute(state, command):
     return int(decode_reply(state.machine.apply(encode_request(LoggedCommand(0, "", [command])))))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("make", [restore, recover])
 def test_tokens_begin_at_the_clock_and_leases_resume_where_they_stopped(make, tmp_path):
     before_ms = wall_clock_ms()
@@ -66,7 +67,6 @@ def test_tokens_begin_at_the_clock_and_leases_resume_where_they_stopped(make, tm
     assert execute(state, b"QUORATE.CLOCK") == TIME_MS + 5
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("make", [restore, recover])
 def test_least_token_holds_and_the_next_restore_warns(make, tmp_path):
     new, ended = make(old_cluster(tmp_path / "old"), f"--least-token={LEAST_TOKEN}")
@@ -76,13 +76,11 @@ def test_least_token_holds_and_the_next_restore_warns(make, tmp_path):
 
 
 @pytest.mark.parametrize("make", [restore, recover])
-@pytest.mark.long
 def test_least_token_is_refused_at_a_level_without_tokens(make, tmp_path):
     _, ended = make(old_cluster(tmp_path / "old", level=6), "--least-token=5")
     assert (ended.returncode, b"leave out --least-token" in ended.stderr) == (2, True)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("level", [6, 7])
 def test_recovery_warns_if_the_date_is_ahead(level, tmp_path):
     old = old_cluster(tmp_path / "old", level=level, date_ms=wall_clock_ms() + DAY_MS)
@@ -90,7 +88,6 @@ def test_recovery_warns_if_the_date_is_ahead(level, tmp_path):
         assert (ended.returncode, b"tokens may repeat" in ended.stderr) == (0, level == 7)
 
 
-@pytest.mark.long
 def test_repeated_recovery_does_not_ignore_a_greater_least_token(tmp_path):
     old, _ = recover(old_cluster(tmp_path / "old"), "--least-token=5")
     assert recover(old, "--least-token=5")[1].returncode == 0

@@ -26,6 +26,7 @@ def in_berlin():
     time.tzset()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "later_ms"),
     [
@@ -74,6 +75,7 @@ def test_index(text):
     assert parse_point_in_time(text) == PointInTime(index=304)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "advice"),
     [

@@ -145,6 +145,7 @@ OTHERS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", OTHERS)
 def test_other_source_is_named(tmp_path, kind):
     source, text = OTHERS[kind]

@@ -194,6 +194,7 @@ def test_invalid_node_numbers(number):
     assert "--id" in caught.value.format_message()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "size"),
     [

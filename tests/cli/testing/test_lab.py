@@ -189,6 +189,7 @@ def test_outcome_of_other_code_is_ignored(tmp_path):
         assert record.done == {}
 
 
+@pytest.mark.long
 def test_other_file_is_refused_and_kept(run_lab, tmp_path):
     path = tmp_path / "notes"
     path.write_text("my notes\n")

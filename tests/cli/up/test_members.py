@@ -13,6 +13,8 @@ from quorate.raft.ready import LogWrite
 from quorate.runtime.files.disk import DirectoryDisk
 from quorate.storage.store import Store
 
+pytestmark = pytest.mark.long
+
 FILE = msgspec.structs.replace(ClusterFile.of_ports([1, 2, 3], [11, 12, 13]), initialized=True)
 BEGUN = tuple(Member(member.id, member.peer, member.client) for member in FILE.members)
 FOURTH = Member(NodeId(4), "127.0.0.1:14", "127.0.0.1:4", "data-4")
@@ -75,7 +77,6 @@ def places(nodes, directory):
     }
 
 
-@pytest.mark.long
 def test_a_new_cluster_has_its_first_members(directory):
     usual = {node: f"node-{node}/data" for node in (1, 2, 3)}
     assert places(found(directory), directory) == usual
@@ -83,7 +84,6 @@ def test_a_new_cluster_has_its_first_members(directory):
     assert places(found(directory), directory) == usual
 
 
-@pytest.mark.long
 def test_the_longest_log_names_the_members(directory):
     one, two, three = named(*BEGUN).voters
     make(directory / "4", 4, ())
@@ -96,21 +96,18 @@ def test_the_longest_log_names_the_members(directory):
     assert (nodes.removed, nodes.waiting) == ((2,), ())
 
 
-@pytest.mark.long
 def test_a_waiting_node_is_reported(directory):
     run(directory / "node-1" / "data", named(*BEGUN))
     make(directory / "4", 4, ())
     assert (found(directory).removed, found(directory).waiting) == ((), (4,))
 
 
-@pytest.mark.long
 def test_lost_data_is_reported(directory):
     run(directory / "node-1" / "data", named(*BEGUN))
     shutil.rmtree(directory / "node-2")
     assert places(found(directory), directory)[2] is None
 
 
-@pytest.mark.long
 def test_the_latest_copy_is_chosen(directory):
     data = directory / "node-1" / "data"
     run(data, named(*BEGUN))
@@ -123,7 +120,6 @@ def test_the_latest_copy_is_chosen(directory):
     assert places(found(directory), directory)[1] == "moved"
 
 
-@pytest.mark.long
 def test_a_running_node_is_recognised(directory):
     run(directory / "node-1" / "data", named(*BEGUN))
     with DirectoryDisk(directory / "node-3" / "data"):

@@ -18,6 +18,7 @@ def test_parse_address(text, host, port):
     assert parse_address(text) == (host, port)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "problem"),
     [

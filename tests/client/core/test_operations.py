@@ -23,6 +23,7 @@ from quorate.kv.glob import glob_matches
 from quorate.wire.resp_limits import LargeRequestLimits
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("operation", "arguments", "is_write"),
     [
@@ -51,6 +52,7 @@ def test_operations_send_redis_commands(operation, arguments, *, is_write):
     assert operation.is_write is is_write
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("operation", "reply", "result"),
     [
@@ -114,6 +116,7 @@ def test_text_is_sent_as_utf_8():
     assert put("clé", "☃").arguments == (b"SET", b"cl\xc3\xa9", b"\xe2\x98\x83")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bad", [None, 5, bytearray(b"k"), memoryview(b"k"), ["k"]])
 @pytest.mark.parametrize("make", [get, get_or_none, delete, lambda key: put(key, "v")])
 def test_key_of_wrong_type_is_refused(make, bad):

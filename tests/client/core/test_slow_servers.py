@@ -17,6 +17,8 @@ from quorate.client.core.clerk.operations import get
 from quorate.client.core.settings import ClerkSettings
 from quorate.protocol.replies import ErrorReply
 
+pytestmark = pytest.mark.long
+
 COMMAND_TIMEOUT_US = 3_000_000
 LONGEST_US = 6 * COMMAND_TIMEOUT_US
 """Each of the other servers may have a turn or two first."""
@@ -94,7 +96,6 @@ class World:
             event()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("others", list(combinations_with_replacement(list(Kind)[1:], 2)))
 def test_serving_server_is_found(others):
     for kinds in dict.fromkeys(permutations((Kind.LEADS, *others))):

@@ -12,6 +12,8 @@ from quorate.client.core.engine.route import KnownCluster
 from quorate.codec.origin import Origin
 from quorate.protocol.predecessor import Predecessor
 
+pytestmark = pytest.mark.long
+
 ADDRESSES = ("client:1", "other:1", "client:2", "client:3")
 OWN = Origin(identity="own")
 UNRELATED = Origin(identity="unrelated")
@@ -68,7 +70,6 @@ def test_own_cluster_is_used_while_it_serves(origin):
         assert site.connection(pin).call("INCR n") == [number]
 
 
-@pytest.mark.long
 def test_unrelated_cluster_is_an_error():
     """A program with a client for each request once changed over during an outage."""
     site = Site(UNRELATED)
@@ -86,7 +87,6 @@ def test_unrelated_cluster_is_an_error():
     assert old.call("INCR n") == [2]
 
 
-@pytest.mark.long
 def test_only_a_new_client_takes_a_cluster_that_was_founded_in_the_place_of_the_last():
     site = Site(UNRELATED)
     old = site.connection()
@@ -100,7 +100,6 @@ def test_only_a_new_client_takes_a_cluster_that_was_founded_in_the_place_of_the_
         site.connection().call("GET n")
 
 
-@pytest.mark.long
 def test_all_connections_follow_a_successor_and_watched_keys_count_as_changed():
     site = Site(SUCCESSOR)
     first, second = site.connection(), site.connection()
@@ -123,7 +122,6 @@ def test_write_in_doubt_is_not_sent_to_the_successor():
     assert driver.call("GET n") == [None]
 
 
-@pytest.mark.long
 def test_cluster_that_gains_an_identity_stays_the_same():
     site = Site(UNRELATED)
     set_origin(site.own, Origin())
@@ -136,7 +134,6 @@ def test_cluster_that_gains_an_identity_stays_the_same():
     assert driver.call("MULTI", "INCR n", "EXEC")[-1] == [2]
 
 
-@pytest.mark.long
 def test_link_that_was_idle_during_a_move_puts_back_a_pop_from_the_successor():
     site = Site(SUCCESSOR)
     idle, active = site.connection(), site.connection()

@@ -72,6 +72,7 @@ def test_link_knows_each_conditional_command():
     assert [each == LATE for each in replies] == list(CALLS.values())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_leader", [True, False])
 @pytest.mark.parametrize("delay_us", [PROMPT_US // 2, 2 * PROMPT_US])
 def test_node_replaces_only_the_late_reply(is_leader, delay_us):

@@ -237,6 +237,7 @@ def test_missing_login_is_a_refusal():
     assert raised.value.reply.code == "NOAUTH"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_raw_replies_are_the_bytes_of_a_node(protocol):
     lines = [

@@ -177,6 +177,7 @@ class SubscriberDriver(Driver):
         return items
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fail", [lambda c: c.crash(c[1]), lambda c: c.isolate(1)])
 def test_subscriptions_move_to_another_node(fail):
     cluster = started()
@@ -325,6 +326,7 @@ def test_subscriber_without_subscriptions_reports_no_outage():
     assert not subscriber.core.has_unread
 
 
+@pytest.mark.long
 def test_lost_permission_ends_only_its_subscription():
     cluster = started()
     subscriber = subscribed(cluster)

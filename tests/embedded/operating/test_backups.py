@@ -10,6 +10,8 @@ from quorate.server.config import ServerConfig, StartError, check_identity
 from quorate.storage.identity import load_identity
 from quorate.storage.store import Store
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def saved(fleet):
@@ -32,7 +34,6 @@ def new_cluster(fleet, node):
     ]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("source", "items"), [("backup.tar", 1), ("1", 2)])
 def test_restore_makes_a_cluster_that_others_join(fleet, saved, source, items):
     assert b"the state of Shelf" in quorate("verify", saved.parent / source).stdout
@@ -43,7 +44,6 @@ def test_restore_makes_a_cluster_that_others_join(fleet, saved, source, items):
     assert fleet.start(3, **options).call(Shelf.count) == items + 1
 
 
-@pytest.mark.long
 def test_what_needs_the_class_is_refused_and_a_survivor_is_recovered(fleet, saved):
     for arguments, complaint in (
         (["export", "--from", saved, "-"], b"has no keys"),
@@ -63,7 +63,6 @@ def test_what_needs_the_class_is_refused_and_a_survivor_is_recovered(fleet, save
     assert fleet.start(1, size=1, cluster="new").call(Shelf.count) == 2
 
 
-@pytest.mark.long
 def test_the_directory_of_a_server_is_refused(fleet):
     members = (Member(NodeId(1), fleet.peers[1], fleet.admins[1]),)
     with DirectoryDisk(fleet.directory / "1", create=True) as disk:
@@ -72,7 +71,6 @@ def test_the_directory_of_a_server_is_refused(fleet):
         fleet.start(1, size=1)
 
 
-@pytest.mark.long
 def test_a_directory_of_release_0_2_is_not_taken_for_keys(fleet):
     directory, members = fleet.directory / "1", (Member(NodeId(1), fleet.peers[1]),)
     with DirectoryDisk(directory, create=True) as disk:

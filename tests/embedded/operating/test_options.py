@@ -12,6 +12,7 @@ TLS = TlsSettings(directory="tls")
 CALLED = {**LOCAL, "admin": "127.0.0.1:7601", "serves_calls": True, "admin_password": "secret"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "complaint"),
     [

@@ -21,6 +21,8 @@ from quorate.cli.backups.sources import open_source, replay_source
 from quorate.restore.points_in_time import PointInTime, verify_archive
 from quorate.wire.announcement import LEVELS
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(params=range(7, LEVELS.offered + 1))
 def level(request):
@@ -66,7 +68,6 @@ def check_locks_and_feeds_continue(node, answers):
             assert [change.value for change in changes] == [b"value"]
 
 
-@pytest.mark.long
 @pytest.mark.processes
 def test_node_starts_on_the_directory(node, answers, level):
     unpack(data_path(level), node.directory)
@@ -83,7 +84,6 @@ def test_node_starts_on_the_directory(node, answers, level):
         assert "maxmemory" in third["error"]
 
 
-@pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.parametrize("source", ["backup.tar", "archive"])
 def test_cluster_is_restored(machines, node, stored, answers, source, level):
@@ -98,7 +98,6 @@ def test_cluster_is_restored(machines, node, stored, answers, source, level):
     check_locks_and_feeds_continue(node, answers)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("source", ["data", "backup.tar", "archive"])
 def test_last_token_is_kept(stored, answers, source):
     """A running node cannot show this: its next token is at least the date."""
@@ -106,7 +105,6 @@ def test_last_token_is_kept(stored, answers, source):
         assert replay_source(opened, None).machine.last_token == int(answers["last_token"])
 
 
-@pytest.mark.long
 def test_archive_is_whole_and_has_the_digests_of_its_node(stored, answers):
     with open_source(str(stored / "archive")) as reader:
         for index, digest in answers["digests"]:
@@ -116,7 +114,6 @@ def test_archive_is_whole_and_has_the_digests_of_its_node(stored, answers):
     assert (len(findings.spans), findings.gaps, reader.damage) == (1, [], [])
 
 
-@pytest.mark.long
 @pytest.mark.processes
 @pytest.mark.parametrize("level", range(7, LEVELS.highest))
 def test_all_data_is_kept_at_the_next_level(node, answers, level):

@@ -13,13 +13,14 @@ from tests.support.steady import STEADY_QUORATE
 from quorate.verification.torture.faulty_disk import ReportedSpace
 from quorate.wire.resp_client import encode_command
 
+pytestmark = pytest.mark.long
+
 
 def check_upgrade(machine):
     return observe(machine).run("upgrade", "--check", f"--node={machine.node}")
 
 
 @pytest.mark.processes
-@pytest.mark.long
 def test_disks_that_get_slow_and_then_hang(tmp_path):
     """Such a follower was "catching up" and ready, until the next restart stopped all writes."""
     with FaultyMachines(tmp_path) as machines:
@@ -63,7 +64,6 @@ def test_disks_that_get_slow_and_then_hang(tmp_path):
 
 
 @pytest.mark.processes
-@pytest.mark.long
 def test_snapshots_that_fail_or_are_lost(tmp_path):
     with FaultyMachines(tmp_path, "--max-raft-state=1000000") as machines:
         leader, sick, other = machines.start()

@@ -95,6 +95,7 @@ def test_effects_and_their_undo(server, line, reply, probe, found):
     assert server.restart().machine.digest() == server.machine.digest()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "error"),
     [

@@ -53,6 +53,7 @@ def test_bytes_of_a_dump_are_fixed():
     assert server.read("DUMP", "z") == checked(b"\x05\x02" + scores + b"\x09\x00")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", VALUES)
 def test_every_encoding_is_restored(name):
     code, value, expected = VALUES[name]

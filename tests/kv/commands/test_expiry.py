@@ -146,6 +146,7 @@ def test_repeated_flushall_leaves_nothing_to_free(server):
     assert not server.machine.free()
 
 
+@pytest.mark.long
 def test_order_is_the_same_everywhere(server):
     for number in range(3000):
         server.write("SET", number, "v")

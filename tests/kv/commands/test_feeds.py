@@ -186,6 +186,7 @@ def test_undone_transaction_leaves_no_entry_and_no_hole(server, calls):
     assert positions(server)[1][1] == 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "call",
     [

@@ -112,6 +112,7 @@ def test_key_without_fields_takes_another_type_and_no_old_deadline(backlog, word
     assert backlog.read("TTL", "gone") == -1
 
 
+@pytest.mark.long
 def test_keys_vanish_with_their_last_fields(server):
     for key in range(2 * MAX_FREED):
         fill(server, key, "ab", 10)
@@ -131,6 +132,7 @@ def test_hash_without_deadlines_is_small_again(server):
     assert len({server.read("MEMORY", "USAGE", key) for key in "abc"}) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("before", [1, MANY], ids=["freed", "not freed"])
 @pytest.mark.parametrize("fields", ["a", "ab"])
 def test_watch_notices_expiry(server, before, fields):

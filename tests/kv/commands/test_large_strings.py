@@ -76,6 +76,7 @@ def test_long_work_is_counted_first_and_done_in_slices(sections, words):
     assert reply == execute(other, *words)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "words",
     [

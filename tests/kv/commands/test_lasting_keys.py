@@ -84,6 +84,7 @@ def size_of(server):
     return server.machine.figures(is_entry_open=False).data_bytes
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", COMMANDS)
 def test_node_that_has_restarted_moves_the_locks_alike(command):
     """A snapshot lists the keys in another order than that of their creation."""

@@ -8,6 +8,8 @@ from hypothesis import strategies as st
 
 from quorate.kv.commands.strings.long_double import add, format_float, parse_float
 
+pytestmark = pytest.mark.long
+
 texts = st.builds(
     "{}.{}e{}".format, st.integers(-(2**66), 2**66), st.integers(0, 10**22), st.integers(-40, 40)
 )
@@ -26,7 +28,6 @@ def rounded(number):
 @example(str(-(2**64)), "-3")
 @example("0.000003814697265625", "-0")  # a tie in the 18th decimal
 @example("-.5E-999", "+5.")
-@pytest.mark.long
 def test_sums_are_rounded_to_64_bits_and_then_to_17_decimals(one, other):
     expected = rounded(rounded(Fraction(one)) + rounded(Fraction(other)))
     total = add(parse_float(one.encode()), parse_float(other.encode()))

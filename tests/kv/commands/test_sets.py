@@ -26,6 +26,7 @@ def pages(server, command, key, *options):
         yield page
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [3, 100, 512])
 def test_few_integers_come_sorted(size):
     ordered = [b"%d" % (7 * number - 10) for number in range(size)]

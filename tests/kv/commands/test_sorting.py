@@ -139,6 +139,7 @@ def test_a_hundred_thousand_members_are_sorted_with_patterns(server):
     assert server.write("SORT", "b", "BY", "w*", "GET", "w*", "STORE", "b") == 100_000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("rules", "line", "is_allowed"),
     [

@@ -10,6 +10,7 @@ HEIGHTS = [n / 10_000 for n in range(10_001)] + [1 / 3**n for n in range(600)]
 ANGLES = [sign * math.pi * height for height in HEIGHTS for sign in (1, -1)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("ours", "twin", "arguments"),
     [(sine, math.sin, ANGLES), (cosine, math.cos, ANGLES), (arcsine, math.asin, HEIGHTS)],

@@ -7,10 +7,11 @@ from hypothesis import strategies as st
 from quorate.kv.data.feed_definition import Feed
 from quorate.kv.data.feeds import FeedTable
 
+pytestmark = pytest.mark.long
+
 names = st.text("ab", max_size=4).map(str.encode)
 
 
-@pytest.mark.long
 @given(prefixes=st.lists(names, max_size=10), key=names)
 def test_search_finds_the_feeds_that_cover_a_key(prefixes, key):
     feeds = [Feed(b"%d" % number, prefix, 1) for number, prefix in enumerate(prefixes)]

@@ -10,6 +10,8 @@ from tests.kv.examples import few_examples
 
 from quorate.kv.data.types.list_value import List
 
+pytestmark = pytest.mark.long
+
 sizes = st.sampled_from([0, 1, 2, 63, 64, 65, 127, 128, 129, 256, 700])
 changes = st.tuples(
     st.sampled_from(["push", "drop", "replace", "cut"]),
@@ -23,7 +25,6 @@ changes = st.tuples(
 
 @few_examples
 @given(st.lists(changes, min_size=5, max_size=25))
-@pytest.mark.long
 def test_it_equals_its_twin_and_changes_reach_neither_a_walk_nor_a_copy(changes):
     ours, twin = List(), []
     for turn, (name, is_left, position, removed, added, length) in enumerate(changes):
@@ -76,7 +77,6 @@ def measure(build):
         tracemalloc.stop()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("length", [7, 64, 65, 256, 257])
 @pytest.mark.parametrize("is_left", [False, True])
 def test_a_queue_takes_no_more_memory_than_is_counted(length, is_left):
@@ -92,7 +92,6 @@ def test_a_queue_takes_no_more_memory_than_is_counted(length, is_left):
     assert 0.8 * queue.size < used < 1.05 * queue.size
 
 
-@pytest.mark.long
 def test_a_list_that_was_thinned_out_takes_little_more_than_a_pointer_for_each_element():
     def build():
         elements = List()

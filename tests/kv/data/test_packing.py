@@ -322,6 +322,7 @@ def test_collection_near_a_limit_is_not_converted_back_and_forth(
     assert is_packed_after(pop)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("fields", "writes"), [(32, 0), (33, 33), (250, 250)])
 def test_hash_is_packed_only_long_after_a_command_has_removed_its_last_deadline(fields, writes):
     server = Server(10)

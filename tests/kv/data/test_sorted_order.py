@@ -9,8 +9,9 @@ from hypothesis import strategies as st
 
 from quorate.kv.data.types.sorted_order import SortedEntries, count_less
 
+pytestmark = pytest.mark.long
 
-@pytest.mark.long
+
 @pytest.mark.parametrize(("seed", "size"), [*enumerate([0, 1, 1_025, 2_500, 9_000, 9_000])])
 def test_it_changes_like_its_twin_while_a_copy_does_not(seed, size):
     draw = random.Random(seed)
@@ -42,7 +43,6 @@ def test_it_changes_like_its_twin_while_a_copy_does_not(seed, size):
     assert copy.between(0, size) == first
 
 
-@pytest.mark.long
 @given(st.lists(st.binary(max_size=1)).map(sorted), st.binary(max_size=1))
 def test_search_finds_what_bisect_finds(ascending, string):
     assert count_less(ascending, string) == bisect_left(ascending, string)

@@ -4,8 +4,9 @@ import pytest
 
 from quorate.kv.data.types.streams.rows import CHUNK_ROWS, SortedRows
 
+pytestmark = pytest.mark.long
 
-@pytest.mark.long
+
 def test_same_as_a_sorted_dict():
     rng, rows, twin = random.Random(1), SortedRows(), {}
     keys = [b"%03d" % number for number in range(3 * CHUNK_ROWS)]

@@ -7,6 +7,8 @@ from tests.kv.examples import few_examples
 
 from quorate.kv.data.types.sorted_value import SortedSet, entries_of, member_of, score_of
 
+pytestmark = pytest.mark.long
+
 members = st.binary(max_size=2) | st.integers(0, 40).map(lambda number: b"%d" % number)
 scores = st.floats(allow_nan=False) | st.sampled_from([-1.0, -0.0, 0.0, 1.0])
 changes = st.one_of(
@@ -27,7 +29,6 @@ def assert_equal(value, twin):
     assert value.content_bytes == sum(map(len, twin))
 
 
-@pytest.mark.long
 @few_examples
 @given(st.sampled_from([0, 32, 128, 600]), st.lists(changes), scores, members)
 def test_it_changes_like_its_twin_while_a_walk_and_a_copy_do_not(size, steps, score, member):
@@ -59,7 +60,6 @@ def test_it_changes_like_its_twin_while_a_walk_and_a_copy_do_not(size, steps, sc
     assert_equal(copy, first)
 
 
-@pytest.mark.long
 @given(st.sets(members), members, st.sampled_from([0.0, 1.0]))
 def test_bytes_have_a_rank_among_ascending_members(names, member, rise):
     value = SortedSet()

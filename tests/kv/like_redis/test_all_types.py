@@ -8,6 +8,8 @@ from tests.kv.examples import few_examples
 from tests.kv.like_redis.generated import geo, hashes, hyperloglogs, lists, sets, sorted_sets
 from tests.kv.redis_server import needs_redis
 
+pytestmark = pytest.mark.long
+
 on_keys = st.one_of(
     call(st.sampled_from(["DEL", "EXISTS", "TYPE", "PERSIST", "STRLEN", "INCR"]), keys),
     call(st.sampled_from(["RENAME", "RENAMENX", "COPY"]), keys, keys),
@@ -26,7 +28,6 @@ beginnings = st.sampled_from(
 )
 
 
-@pytest.mark.long
 @needs_redis(7, 4)
 @few_examples
 @given(

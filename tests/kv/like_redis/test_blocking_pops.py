@@ -8,6 +8,8 @@ from tests.kv.examples import few_examples
 from tests.kv.like_redis.generated.lists import counted_keys, ends, integers, some_keys, surplus
 from tests.kv.redis_server import needs_redis
 
+pytestmark = pytest.mark.long
+
 
 def _one(*choices):
     return st.sampled_from(choices)
@@ -26,7 +28,6 @@ pops = st.one_of(
 values = _one(("RPUSH", "x", "y", "z"), ("RPUSH", ""), ("ZADD", 1.5, "x", 2, "y"), ("SET", "x"))
 
 
-@pytest.mark.long
 @needs_redis(7, 4)
 @few_examples
 @given(

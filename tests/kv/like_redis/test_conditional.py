@@ -1,11 +1,12 @@
 """The commands that Redis 8.4 has added have its replies, and leave the same data."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.kv.comparison import KEYS, Comparison, call, keys, protocols
 from tests.kv.redis_server import needs_redis
 
-pytestmark = needs_redis(8, 4)
+pytestmark = [needs_redis(8, 4), pytest.mark.long]
 
 FAR_S = 4_000_000_000
 values = st.sampled_from(["v", "w", ""])

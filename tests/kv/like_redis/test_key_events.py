@@ -14,7 +14,7 @@ from tests.kv.redis_server import needs_redis, running_redis
 
 from quorate.kv.data.events.notifier import parse_classes, show_classes
 
-pytestmark = needs_redis(7, 4)
+pytestmark = [needs_redis(7, 4), pytest.mark.long]
 
 families = [
     test_all_types.commands,
@@ -39,7 +39,6 @@ def their_messages(subscriber):
     return [(channel, message) for _, _, channel, message in received[:-1]]
 
 
-@pytest.mark.long
 @few_examples
 @given(
     classes=st.sampled_from(["AnKE", "AnE", "AnK", "Eg$z", "Klsht"]),

@@ -11,7 +11,7 @@ from tests.kv.redis_server import needs_redis
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.definitions.access import READ, WRITE
 
-pytestmark = needs_redis(7, 4)
+pytestmark = [needs_redis(7, 4), pytest.mark.long]
 
 _STARTS = {
     hashes: [
@@ -22,7 +22,6 @@ _STARTS = {
 }
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("family", _STARTS, ids=["hashes", "sets"])
 @few_examples
 @given(data=st.data(), protocol=protocols, has_string=st.booleans())

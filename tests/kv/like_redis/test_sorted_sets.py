@@ -8,7 +8,7 @@ from tests.kv.examples import few_examples
 from tests.kv.like_redis.generated.sorted_sets import additions, commands, equal_scores
 from tests.kv.redis_server import needs_redis
 
-pytestmark = needs_redis(7, 2)
+pytestmark = [needs_redis(7, 2), pytest.mark.long]
 
 others = st.one_of(
     call("SET", keys, "text"),
@@ -18,7 +18,6 @@ others = st.one_of(
 )
 
 
-@pytest.mark.long
 @few_examples
 @given(
     protocols,

@@ -6,7 +6,7 @@ from tests.kv.examples import few_examples
 from tests.kv.like_redis.generated.streams import commands, keys
 from tests.kv.redis_server import needs_redis
 
-pytestmark = needs_redis(7, 4)  # 7.2 computes other lags
+pytestmark = [needs_redis(7, 4), pytest.mark.long]  # 7.2 computes other lags
 
 _TIMES = {b"idle", b"inactive", b"seen-time", b"active-time"}
 
@@ -56,7 +56,6 @@ others = st.one_of(
 _SCRIPT = "redis.setresp(tonumber(ARGV[1])) return redis.pcall(unpack(ARGV, 2))"
 
 
-@pytest.mark.long
 @few_examples
 @given(
     protocols,
@@ -93,7 +92,6 @@ def test_scripts_get_the_replies_of_redis(redis, protocol):
         both.check("EVAL", _SCRIPT, 0, protocol, *text.split())
 
 
-@pytest.mark.long
 def test_approximate_trimming_removes_the_blocks_that_redis_removes(redis):
     both = Comparison(redis, 2, comparable)
     for number in range(1, 651):

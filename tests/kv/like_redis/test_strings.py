@@ -14,7 +14,7 @@ from quorate.kv.catalogue import COMMANDS
 from quorate.kv.errors import RefusedError
 from quorate.protocol.replies import ErrorReply, SimpleString
 
-pytestmark = needs_redis()
+pytestmark = [needs_redis(), pytest.mark.long]
 
 FAR_S = 4_000_000_000
 """Seconds since 1970, in the year 2096."""
@@ -163,7 +163,6 @@ def test_value_that_was_set_has_the_same_encoding(redis):
         assert run(server, question) == redis.execute(*question), value
 
 
-@pytest.mark.long
 @given(steps=st.lists(commands, max_size=12))
 def test_same_replies_and_data(redis, steps):
     redis.execute("FLUSHALL")

@@ -377,6 +377,7 @@ def test_long_transaction_with_a_malformed_call_changes_nothing(wrong):
     assert server.read("DBSIZE") == 0
 
 
+@pytest.mark.long
 def test_many_words_are_decoded_in_slices():
     words = [b"RPUSH", b"k", *[b"%d" % n for n in range(70_000)], b"", bytes(300), bytes(70_000)]
     request = LoggedCommand(3, "7", words)

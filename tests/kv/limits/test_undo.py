@@ -13,6 +13,8 @@ from tests.support.soak import new_seeds
 
 from quorate.kv.commands.strings.hyperloglog_format import DENSE_BYTES
 
+pytestmark = pytest.mark.long
+
 UNDONE = """
 local at = 1
 while ARGV[at] do
@@ -123,7 +125,6 @@ def check_undo(kind, level, run, data):
         assert server.restored(snapshot).machine.digest() == digest
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("examples", "new_seed"), [(2, None), *new_seeds(1, 30)])
 @pytest.mark.parametrize("kind", ON_TYPES)
 @pytest.mark.parametrize(("level", "run"), [(6, run_undone), (7, run_undone), (7, run_aborted)])
@@ -138,7 +139,6 @@ def test_generated_commands_are_undone(kind, level, run, examples, new_seed):
     check()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("kind", ["string", "list", "hash", "set", "zset"])
 def test_large_value_is_not_copied_and_a_snapshot_goes_on_in_it(kind):
     server = Server()

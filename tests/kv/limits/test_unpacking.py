@@ -88,6 +88,7 @@ def test_workers_can_move_jobs_after_others_have_used_up_the_room_for_unpacking(
     assert server.read("LLEN", "running") == 600
 
 
+@pytest.mark.long
 def test_repeated_value_is_not_copied_for_each_repetition():
     server = Server()
     server.write("HSET", "hash", "field", bytes(32_000))

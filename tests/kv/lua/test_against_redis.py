@@ -12,7 +12,7 @@ from quorate.kv.errors import RefusedError
 from quorate.protocol.doubles import format_double
 from quorate.protocol.replies import ErrorReply, Shape, Shaped, SimpleString
 
-pytestmark = [needs_redis(7, 2), pytest.mark.both_builds]
+pytestmark = [needs_redis(7, 2), pytest.mark.both_builds, pytest.mark.long]
 
 REPLIES = {
     "get": None,
@@ -130,7 +130,6 @@ FUNCTIONS = """assert getmetatable ipairs next pairs pcall rawequal rawget rawse
     redis.set_repl setmetatable"""
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("name", FUNCTIONS.split())
 def test_function_with_any_arguments(redis, name):
     values = ["nil", "false", "2", "-1.5", "'11'", "'x'", "{5, 6}"]
@@ -195,7 +194,6 @@ def generate(source, symbol, depth):
     return text + "\n" if symbol == "S" else text
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("count", "first"), [(400, 0), *new_seeds(1, 4000)])
 def test_generated_programs(redis, count, first):
     bodies = (generate(random.Random(seed), "S", 5) for seed in range(first, first + count))

@@ -173,6 +173,7 @@ def test_failed_coroutine_keeps_its_identity_after_its_stack_is_freed():
     assert reply == [1, b"dead", None, b"cannot resume dead coroutine"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("use", ["-t", "t + 1", "t % 1", "t < u", "t == u", "t.x"])
 @pytest.mark.parametrize("method", ["pairs", "('a'):gmatch('')"])
 def test_library_function_costs_at_least_a_call_as_a_metamethod(method, use):

@@ -87,6 +87,7 @@ def bytecode_checksum(level, *, is_frozen):
     return zlib.crc32(b"".join(dumps))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", CHECKSUMS)
 def test_file_has_the_code_of_its_release(name):
     assert checksum_of(name) == CHECKSUMS[name], "keep the released text in frozen/"

@@ -146,6 +146,7 @@ def test_dump_is_restored_as_a_whole_or_not_at_all():
     assert (server.write("FUNCTION", "RESTORE", dump, "FLUSH"), names()) == (OK, b"ab")
 
 
+@pytest.mark.long
 def test_functions_are_limited():
     server = Server()
     source = (
@@ -177,6 +178,7 @@ def test_error_at_a_limit_says_that_nothing_took_effect(ending):
     assert server.read("GET", "n") is None
 
 
+@pytest.mark.long
 def test_script_with_a_refused_reply_is_undone_at_level_6():
     server = Server(level=6)
     server.write("SET", "large", bytes(1024 * 1024))
@@ -211,6 +213,7 @@ BY_LEVEL = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("level", [6, 7])
 def test_no_node_command_changes_the_error_that_a_script_gets(level):
     """A script can store the error, so it must not follow from the commands of a release."""

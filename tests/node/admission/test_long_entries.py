@@ -7,6 +7,8 @@ from tests.node.slow_entries import LONG, SCRIPT, STEP_US, SlowCluster, outcomes
 from quorate.kv.data.script_store import sha_of
 from quorate.raft.messages import ReadIndexAnswer
 
+pytestmark = pytest.mark.long
+
 INCR = ("INCR", "n")
 
 
@@ -20,7 +22,6 @@ def server(request, cluster):
     return cluster.leader if request.param == "leader" else cluster.followers[0]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seconds", [(60, 30, 130), (70, 20, 25)], ids=str)
 def test_all_wait_on_nodes_of_different_speeds(cluster, seconds):
     """A follower that had finished the entry shed its clients, since their writes got no reply."""
@@ -50,7 +51,6 @@ def test_all_wait_on_nodes_of_different_speeds(cluster, seconds):
     assert {server.raft.current_term for server in cluster.up} == {term}
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "commands",
     [
@@ -79,7 +79,6 @@ def test_client_that_resends_writes_once(cluster, server, commands):
     assert server.node.gateway.is_idle
 
 
-@pytest.mark.long
 def test_write_does_not_begin_just_before_its_client_times_out(cluster, server):
     cluster.stall(5)
     leaving, staying = cluster.client(server, INCR), cluster.client(server, INCR)
@@ -90,7 +89,6 @@ def test_write_does_not_begin_just_before_its_client_times_out(cluster, server):
     assert (outcomes(leaving), outcomes(staying)) == (["NOTEXECUTED"], [1])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("greeting", "early", "late"),
     [
@@ -112,7 +110,6 @@ def test_write_in_the_log_gets_its_reply_if_its_client_can_wait(
     assert cluster.ask(server, "MGET", "long", "n") == [b"1", b"1"]
 
 
-@pytest.mark.long
 def test_write_that_the_long_command_postpones_is_executed_after_unknown(cluster, server):
     """It was fenced, although it may be a worker's only record of the job that it has popped."""
     cluster.slow_down(6)
@@ -123,7 +120,6 @@ def test_write_that_the_long_command_postpones_is_executed_after_unknown(cluster
     assert cluster.ask(server, "GET", "n") == b"1"
 
 
-@pytest.mark.long
 def test_pipeline_that_has_begun_is_answered_before_it_is_resent(cluster, server):
     cluster.slow_down(7)
     client = cluster.client(server, LONG, ("GET", "n"), INCR)
@@ -131,7 +127,6 @@ def test_pipeline_that_has_begun_is_answered_before_it_is_resent(cluster, server
     assert outcomes(client) == ["UNKNOWN", "UNAVAILABLE", "NOTEXECUTED"]
 
 
-@pytest.mark.long
 def test_each_reply_gives_the_rest_of_a_pipeline_more_time(cluster):
     """The client's own timeout restarts at each reply too."""
     cluster.slow_down(3)
@@ -145,7 +140,6 @@ def test_each_reply_gives_the_rest_of_a_pipeline_more_time(cluster):
     assert outcomes(client) == [2, b"2"]
 
 
-@pytest.mark.long
 def test_confirmed_read_behind_an_answered_write_is_answered_before_both_are_resent(cluster):
     follower = cluster.followers[0]
     cluster.holds = lambda packet: isinstance(packet.message, ReadIndexAnswer)
@@ -160,7 +154,6 @@ def test_confirmed_read_behind_an_answered_write_is_answered_before_both_are_res
     assert outcomes(client) == [1, "UNAVAILABLE"]
 
 
-@pytest.mark.long
 def test_write_is_refused_if_the_end_of_its_connection_would_not_be_seen(cluster, server):
     cluster.stall(6)
     count = cluster.node_settings.limits.connection_pending
@@ -169,7 +162,6 @@ def test_write_is_refused_if_the_end_of_its_connection_would_not_be_seen(cluster
     assert outcomes(client) == ["NOTEXECUTED"] * count
 
 
-@pytest.mark.long
 def test_finding_says_what_is_running_and_since_when(cluster, server):
     cluster.stall(4)
     cluster.wait(3)
@@ -180,7 +172,6 @@ def test_finding_says_what_is_running_and_since_when(cluster, server):
     assert not server.node.status().findings
 
 
-@pytest.mark.long
 def test_worker_that_leaves_meanwhile_takes_no_job(cluster):
     leader = cluster.leader
     cluster.ask(leader, "RPUSH", "jobs", "x")
@@ -193,7 +184,6 @@ def test_worker_that_leaves_meanwhile_takes_no_job(cluster):
     assert cluster.ask(leader, "LLEN", "jobs") == 1
 
 
-@pytest.mark.long
 def test_clients_wait_through_an_election(cluster):
     follower = cluster.followers[0]
     cluster.stall(12)
@@ -204,7 +194,6 @@ def test_clients_wait_through_an_election(cluster):
     assert [outcomes(client) for client in clients] == [[1], [b"1"]]
 
 
-@pytest.mark.long
 def test_held_write_ends_when_its_node_is_cut_off(cluster, server):
     cluster.stall(60)
     client = cluster.client(server, INCR)
@@ -214,7 +203,6 @@ def test_held_write_ends_when_its_node_is_cut_off(cluster, server):
     assert client.is_closed
 
 
-@pytest.mark.long
 def test_pop_that_the_long_command_makes_too_late_is_repeated(cluster, server):
     """It was answered `NOTEXECUTED` after its timeout, and a Celery worker exits at an error."""
     cluster.ask(server, "RPUSH", "jobs", "x", "y")
@@ -226,7 +214,6 @@ def test_pop_that_the_long_command_makes_too_late_is_repeated(cluster, server):
     assert cluster.ask(server, "LLEN", "jobs") == 1
 
 
-@pytest.mark.long
 def test_writes_without_replies_wait_however_many_they_are(cluster, server):
     """They were refused, which their client could not see."""
     cluster.stall(6)
@@ -236,7 +223,6 @@ def test_writes_without_replies_wait_however_many_they_are(cluster, server):
     assert cluster.ask(server, "GET", "n") == b"%d" % count
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("case", ["read behind", "read ahead", "closed"])
 def test_writes_without_replies_do_not_time_out_with_another_request(cluster, server, case):
     """They were refused together with a read, and only the read had an error."""
@@ -256,7 +242,6 @@ def test_writes_without_replies_do_not_time_out_with_another_request(cluster, se
     assert outcomes(client) == [b"1"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_split", [True, False])
 def test_rest_of_a_pipeline_is_answered_before_all_of_it_is_resent(cluster, server, is_split):
     """The node read it after answering the first part, and held it like a new pipeline."""
@@ -270,7 +255,6 @@ def test_rest_of_a_pipeline_is_answered_before_all_of_it_is_resent(cluster, serv
     assert outcomes(client) == (["NOTEXECUTED"] if is_split else [])
 
 
-@pytest.mark.long
 def test_finding_names_the_script_that_a_clerk_sends_as_a_transaction(cluster):
     cluster.slow_down(4)
     cluster.client(cluster.leader, ("QUORATE.EXEC", 0, len(LONG), *LONG))

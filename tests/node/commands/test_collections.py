@@ -71,6 +71,7 @@ def test_a_node_that_is_behind_shows_the_present_limit(cluster):
     assert behind.replies() == [[b"maxmemory", b"1000000000"]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("value", ["-1", "1.5", "lots", "", "9" * 19, "1mb maxmemory-policy lru"])
 def test_wrong_limits_change_nothing(cluster, value):
     talk = Talk(cluster, cluster.leader)

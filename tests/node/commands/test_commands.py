@@ -139,6 +139,7 @@ def test_every_command_of_the_node_is_tested():
     assert not untested, "send each in a test, as in tests/node/commands/"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["get", "GET", "gEt"])
 def test_names_are_taken_in_any_case(cluster, client, name):
     assert ask(cluster, client, name, "word") == bulk("hello")
@@ -364,6 +365,7 @@ KEY_ERROR = b"-ERR key exceeds maximum allowed size (4 bytes)\r\n"
 VALUE_ERROR = b"-ERR string exceeds maximum allowed size (6 bytes)\r\n"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "words",
     [
@@ -543,6 +545,7 @@ def test_hello_answers_the_whole_map(cluster, client):
     assert dict(zip(flat[::2], flat[1::2], strict=True)) == fields
 
 
+@pytest.mark.long
 def test_hello_may_set_the_name(cluster, client):
     ask(cluster, client, "HELLO", "3", "SETNAME", "me", "SETNAME", "you")
     assert ask(cluster, client, "CLIENT", "GETNAME") == bulk("you")

@@ -10,7 +10,7 @@ from tests.node.memory_cluster import Cluster
 
 from quorate.node.parts import COMMANDS
 
-pytestmark = needs_redis(7, 2)
+pytestmark = [needs_redis(7, 2), pytest.mark.long]
 
 
 @pytest.fixture(scope="module")
@@ -37,7 +37,6 @@ def rights(reply):
     return sorted((key, b"access" in flags, bool(writes & {*flags})) for key, flags in reply)
 
 
-@pytest.mark.long
 def test_keys_of_each_call(both, shared):
     containers = {name.partition("|")[0] for name in shared if "|" in name}
     calls = [

@@ -28,6 +28,7 @@ def ask(cluster, client, *lines):
 # ---------------------------------------------------------------------- transactions
 
 
+@pytest.mark.long
 def test_empty_transaction(cluster, client):
     assert ask(cluster, client, "MULTI", "EXEC", "PING") == b"+OK\r\n*0\r\n+PONG\r\n"
 

@@ -10,6 +10,8 @@ from quorate.replica.replica import LEVEL_1_BYTES
 from quorate.replica.settings import SnapshotSettings
 from quorate.wire.announcement import LEVELS
 
+pytestmark = pytest.mark.long
+
 MIB = 1024 * 1024
 VALUE = bytes(range(256)) * (16 * MIB // 256)
 QUARTER = VALUE[: 4 * MIB]
@@ -31,7 +33,6 @@ def digests(cluster):
 
 
 @pytest.mark.parametrize("role", [pytest.param("leader", marks=pytest.mark.soak), "follower"])
-@pytest.mark.long
 def test_largest_value(cluster, role):
     client = (cluster.leader if role == "leader" else cluster.followers[0]).connect()
     assert ask(cluster, client, "SET", "k", VALUE) == b"OK"
@@ -41,7 +42,6 @@ def test_largest_value(cluster, role):
     assert len(digests(cluster)) == 1
 
 
-@pytest.mark.long
 def test_many_keys_in_one_command(cluster):
     client = cluster.followers[0].connect()
     pairs = [word for number in range(40_000) for word in (f"key-{number}", number)]
@@ -50,7 +50,6 @@ def test_many_keys_in_one_command(cluster):
     assert ask(cluster, client, "MGET", *pairs[::2])[-1] == b"39999"
 
 
-@pytest.mark.long
 def test_too_large_value_is_refused_alone(cluster):
     client = cluster.leader.connect()
     assert ask(cluster, client, "SET", "k", "before") == b"OK"
@@ -68,7 +67,6 @@ def test_too_large_value_is_refused_alone(cluster):
     assert client.take_replies() == [b"before12"]
 
 
-@pytest.mark.long
 def test_value_grows_to_the_limit_of_the_cluster():
     cluster = Cluster(1)
     client = cluster.run_until_led().connect()
@@ -80,7 +78,6 @@ def test_value_grows_to_the_limit_of_the_cluster():
     assert ask(cluster, client, "STRLEN", "k") == 64 * MIB
 
 
-@pytest.mark.long
 def test_restart_and_catching_up():
     cluster = Cluster(snapshots=SnapshotSettings(max_raft_state=5 * MIB))
     cluster.run_until_led()
@@ -100,7 +97,6 @@ def test_restart_and_catching_up():
     assert ask(cluster, late.connect(), "GET", "2") == QUARTER
 
 
-@pytest.mark.long
 def test_first_release_gets_no_large_entry():
     """A new cluster has no level yet, and its other members may be of the first release."""
     cluster = Cluster(levels=LEVEL_1)
@@ -125,7 +121,6 @@ def test_first_release_gets_no_large_entry():
     assert ask(cluster, client, "SET", "k", "v") == b"OK"
 
 
-@pytest.mark.long
 def test_large_request_waits_for_room():
     limits = NodeLimits(
         node_pending_bytes=5 * MIB, unchecked_request_bytes=2 * MIB, stalled_client_us=SECOND
@@ -149,7 +144,6 @@ def test_large_request_waits_for_room():
     assert [client.take_replies() for client in clients] == [[b"OK"]] * len(clients)
 
 
-@pytest.mark.long
 def test_time_counts_only_while_no_bytes_move(cluster):
     follower = cluster.followers[0]
     client = follower.connect()

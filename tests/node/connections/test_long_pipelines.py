@@ -207,6 +207,7 @@ def test_commands_wait_for_slow_reader(nodes):
     assert lengths == [2, *(n for count in (1, 2, 3) for n in (1024 * 1024, count, count))]
 
 
+@pytest.mark.long
 def test_waiting_command_gets_its_time(cluster):
     """A command whose client reads the earlier reply just when the timeout would have ended."""
     client = cluster.leader.connect()

@@ -124,6 +124,7 @@ def test_lost_write_holds_back_later_ones(cluster):
     assert client.take_replies() == [1, 2, b"ab"]
 
 
+@pytest.mark.long
 def test_call_waits_for_plain_writes(cluster):
     follower = cluster.followers[0]
     client = follower.connect()

@@ -14,6 +14,8 @@ from tests.node.memory_cluster import Cluster
 
 from quorate.node.limits import NodeLimits
 
+pytestmark = pytest.mark.long
+
 SECOND = 1_000_000
 LARGE = b"v" * 900
 ANYTHING = object()
@@ -176,7 +178,6 @@ SMALL_LIMITS = st.builds(
 )
 
 
-@pytest.mark.long
 @settings(max_examples=settings().max_examples // 6)
 @given(limits=SMALL_LIMITS, seed=st.integers(0, 2**32))
 def test_slow_clients_are_answered_in_order(limits, seed):

@@ -275,6 +275,7 @@ def test_permission_that_a_follower_has_not_seen_withdrawn(cluster):
     assert str(client.take_replies()[0]).startswith("NOPERM")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("lines", "refusal"),
     [

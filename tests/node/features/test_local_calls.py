@@ -107,6 +107,7 @@ def test_commands_outlast_an_outage_in_which_their_session_expires():
     assert [each.result for each in calls] == [b"ab", b"abc", b"abcd", b"abcd", b"abcde"]
 
 
+@pytest.mark.long
 def test_only_commands_that_were_sent_stay_unknown_if_a_snapshot_skips_the_expiry():
     snapshots = SnapshotSettings(max_raft_state=1024)
     cluster, leader, follower = started(**SHORT_SESSIONS, snapshots=snapshots)
@@ -128,6 +129,7 @@ def test_a_session_that_has_expired_unused_is_replaced():
     assert result(cluster, follower, b"b") == b"ab"
 
 
+@pytest.mark.long
 def test_a_command_that_was_not_sent_is_withdrawn():
     cluster, _, follower = started()
     cluster.isolate(follower.id)

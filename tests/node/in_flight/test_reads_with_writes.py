@@ -10,6 +10,8 @@ from tests.node.test_slices import await_replies, is_busy, sending, started, ste
 from quorate.raft.messages import AppendEntries, Forward, InstallSnapshot
 from quorate.replica.settings import SessionLimits, SnapshotSettings
 
+pytestmark = pytest.mark.long
+
 PIPELINE = encode("SET", "a", 0) + encode("GET", "a") + encode("SET", "c", 1)
 """The read waits for the first write, and then runs with the second."""
 
@@ -22,7 +24,6 @@ def with_session(cluster, server):
     return client
 
 
-@pytest.mark.long
 def test_read_times_out_with_its_write():
     cluster = started()
     leader = cluster.leader
@@ -38,7 +39,6 @@ def test_read_times_out_with_its_write():
     assert str(write).startswith("UNKNOWN")
 
 
-@pytest.mark.long
 def test_read_times_out_when_a_snapshot_covers_its_write():
     """Nothing else ends such a read: it waited for as long as the node had long commands."""
     cluster = started(snapshots=SnapshotSettings(max_raft_state=4096))
@@ -68,7 +68,6 @@ def test_read_times_out_when_a_snapshot_covers_its_write():
     assert write == b"OK"
 
 
-@pytest.mark.long
 def test_read_that_times_out_before_its_write_is_submitted_is_forgotten():
     """It was abandoned a second time when the session expired, and that stopped the node."""
     cluster = Cluster(session_limits=SessionLimits(ttl_ms=20_000))

@@ -65,6 +65,7 @@ def test_wrong_setting_changes_none(call):
     assert call("CONFIG GET slowlog*") == expected
 
 
+@pytest.mark.long
 def test_joined_writes_show_the_one_that_may_take_long(cluster, client, call):
     for _ in range(20):  # only one that has been quick lately is joined
         call("SUNIONSTORE b c")

@@ -89,6 +89,7 @@ def test_follower_names_the_leader_whatever_the_stamp(cluster):
     assert reply.startswith("NOTLEADER")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", ["", "x", "a/1/2/-3", "a/1/2/" + "9" * 5000])
 def test_bad_stamp_is_refused(cluster, text):
     assert request(cluster, MEMBER, "TRANSFER", "STAMP", text).startswith("ERR bad stamp")

@@ -127,6 +127,7 @@ def test_a_round_finds_a_value_that_no_write_reads():
     assert f"contents at index {index} differ" in odd.node.status().quarantine.cause
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [2, 3])
 def test_without_a_majority_all_serve_and_report_until_their_contents_are_equal(size):
     cluster = start(size)

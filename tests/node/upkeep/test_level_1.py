@@ -7,6 +7,8 @@ from tests.node.upkeep.test_levels import ask, restart, use_levels
 from quorate.node.parts import COMMAND_TABLE
 from quorate.wire.announcement import LEVELS
 
+pytestmark = pytest.mark.long
+
 MEBIBYTE = 1024 * 1024
 NO_DATABASE = (
     "ERR no database is selected: there is only database 0, and another one was asked for. Go on "
@@ -34,7 +36,6 @@ def client(request, cluster):
     return node.connect()
 
 
-@pytest.mark.long
 def test_later_commands_are_unknown(cluster, client):
     known = [name.lower() for name in COMMAND_TABLE.at(1)]
     assert [name for name, *_ in ask(cluster, client, "COMMAND")] == known
@@ -44,7 +45,6 @@ def test_later_commands_are_unknown(cluster, client):
     assert str(ask(cluster, client, "ttl", "k")) == unknown
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("options", [("EX", "10"), ("NX",), ("EX", "soon"), ("nonsense",)])
 def test_set_has_no_options(cluster, client, options):
     session = ask(cluster, client, "QUORATE.SESSION")
@@ -53,7 +53,6 @@ def test_set_has_no_options(cluster, client, options):
     assert ask(cluster, client, "GET", "k") == b"v"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("command", ["SELECT 1", "SELECT 15", "SWAPDB 0 1", "SWAPDB 3 0"])
 def test_there_is_one_database(cluster, client, command):
     client.send_raw(f"{command}\r\nSET k w\r\nGET k\r\nPING\r\nSELECT 0\r\nGET k\r\n".encode())
@@ -64,7 +63,6 @@ def test_there_is_one_database(cluster, client, command):
     assert (pong, chosen, value) == (b"PONG", b"OK", b"v")
 
 
-@pytest.mark.long
 def test_values_have_at_most_one_mebibyte(cluster, client):
     assert ask(cluster, client, "SET", "k", bytes(MEBIBYTE)) == b"OK"
     refusal = "ERR string exceeds maximum allowed size (1048576 bytes)"
@@ -83,7 +81,6 @@ def ask_together(cluster, client, *lines):
     return [str(reply) for reply in client.take_replies()]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("command", ["GET k", "NOSUCH x", "SELECT 1", "CLIENT REPLY OFF", "INFO"])
 def test_transaction_executes_nothing(cluster, client, command):
     """Programs that do not expect a refusal must not execute the commands one by one."""
@@ -96,7 +93,6 @@ def test_transaction_executes_nothing(cluster, client, command):
     assert replies == ["b'OK'", refusal, refusal, aborted, "b'v'"]
 
 
-@pytest.mark.long
 def test_what_concerns_no_transaction(cluster, client):
     lines = ("WATCH k", "UNWATCH", "MULTI", "WATCH k", "DISCARD", "MULTI", "EXEC", "GET k")
     assert ask_together(cluster, client, *lines) == [

@@ -76,6 +76,7 @@ def test_new_cluster_does_not_wait_for_a_member():
     assert levels(cluster) == {LATEST}
 
 
+@pytest.mark.long
 def test_new_cluster_keeps_out_no_member_that_is_connected():
     cluster = Cluster(levels=LEVEL_1)
     use_levels(cluster, LEVELS_WITHOUT_DRAFT)

@@ -331,6 +331,7 @@ def test_transfer_loses_no_commands(cluster, client):
     assert ask(cluster, client, "STRLEN", "k") == "3"
 
 
+@pytest.mark.long
 def test_lonely_leader_keeps_its_commands(cluster, client):
     other = cluster.followers[0]
     cluster.isolate(other.id)

@@ -192,6 +192,7 @@ def test_a_leader_that_stops_hands_over_to_the_other_voter(which):
     assert cluster.leader is other
 
 
+@pytest.mark.long
 def test_a_full_disk_still_gets_the_mark(cluster):
     server = cluster.followers[0]
     cluster.run(SECOND)

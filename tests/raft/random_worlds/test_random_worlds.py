@@ -17,12 +17,13 @@ from tests.raft.random_worlds import churn
 from tests.raft.random_worlds.worlds import SETTINGS, World, first_disks
 from tests.support.soak import new_seeds
 
+pytestmark = pytest.mark.long
+
 WORLDS = int(os.environ.get("QUORATE_WORLDS", "4"))
 SEEDS = [0, *new_seeds(WORLDS - 1)]
 STEPS = 5000
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("start", ["empty", "compacted", "mixed"])
 @pytest.mark.parametrize("size", [1, 3, 5])
@@ -43,7 +44,6 @@ def test_random_worlds(kind, size, start, seed):
     world.progress()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("start", ["empty", "compacted", "mixed"])
 @pytest.mark.parametrize("size", [1, 3, 4])

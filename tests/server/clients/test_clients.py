@@ -11,6 +11,8 @@ from quorate.node.limits import NodeLimits
 from quorate.server.clients.clients import READ_BYTES, SLICE_BYTES
 from quorate.wire.resp_client import encode_command
 
+pytestmark = pytest.mark.long
+
 MIB = 1024 * 1024
 GET_LARGE = encode_command("GET", "large")
 LARGE_REPLY = b"$%d\r\n%b\r\n" % (MIB, b"v" * MIB)
@@ -67,7 +69,6 @@ async def read_to_the_end(client):
 # --------------------------------------------------------------------- replies
 
 
-@pytest.mark.long
 async def test_sent_parts_of_replies_are_freed(new_server, traced):
     # A transport keeps a whole reply until its last byte is sent. Here the sockets' buffers take
     # most of each reply. So the node would keep a megabyte for each client, and count far less.
@@ -85,7 +86,6 @@ async def test_sent_parts_of_replies_are_freed(new_server, traced):
         assert traced() - before < 8 * MIB
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("last", "answer"),
     [
@@ -103,7 +103,6 @@ async def test_closing_waits_for_unsent_replies(new_server, last, answer):
         assert server.failure is None
 
 
-@pytest.mark.long
 async def test_a_half_closed_client_gets_its_error(new_server):
     # The end of the client's input comes when the connection is closing, with replies unsent.
     async with new_server() as server, raw_client(server) as client:
@@ -119,7 +118,6 @@ async def test_a_half_closed_client_gets_its_error(new_server):
         assert server.failure is None
 
 
-@pytest.mark.long
 async def test_closed_connections_free_their_memory(new_server, traced):
     async def come_and_go(server):
         async with contextlib.AsyncExitStack() as stack:
@@ -137,7 +135,6 @@ async def test_closed_connections_free_their_memory(new_server, traced):
         assert server.failure is None
 
 
-@pytest.mark.long
 async def test_a_closed_connection_makes_room(new_server):
     limits = NodeLimits(node_output_bytes=MIB, stalled_client_us=100_000_000)
 
@@ -159,7 +156,6 @@ async def test_a_closed_connection_makes_room(new_server):
 # --------------------------------------------------------------------- requests
 
 
-@pytest.mark.long
 async def test_unprocessed_input_is_bounded(new_server, traced, monkeypatch):
     bound = 2 * MIB
     monkeypatch.setattr("quorate.server.clients.clients.MAX_UNPROCESSED_BYTES", bound)

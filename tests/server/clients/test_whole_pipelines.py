@@ -23,6 +23,8 @@ from quorate.server.clients import read_ahead
 from quorate.server.clients.spool import REFUSAL
 from quorate.wire.resp_client import encode_command
 
+pytestmark = pytest.mark.long
+
 MIB = 1024 * 1024
 PAGES = 400  # 24 MB: more than the sockets' buffers take
 
@@ -43,7 +45,6 @@ async def send(client, data):
     await asyncio.get_running_loop().sock_sendall(client, data)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("output_bytes", [2 * MIB, 512 * MIB], ids=["file", "memory"])
 async def test_all_is_answered_in_order(new_server, output_bytes):
     limits = NodeLimits(node_output_bytes=output_bytes)
@@ -66,7 +67,6 @@ async def test_the_input_of_a_lost_client_is_dropped(new_server):
         assert server.failure is None
 
 
-@pytest.mark.long
 async def test_beyond_the_limit_each_command_is_refused(new_server, monkeypatch):
     monkeypatch.setattr(read_ahead, "REFUSE_AFTER_S", 0.1)
     limits = NodeLimits(node_output_bytes=8 * MIB, node_spool_bytes=MIB)
@@ -84,7 +84,6 @@ async def test_beyond_the_limit_each_command_is_refused(new_server, monkeypatch)
         assert server.spools.memory_bytes == 0
 
 
-@pytest.mark.long
 async def test_a_stalled_client_costs_no_other_its_pipeline(new_server):
     limits = NodeLimits(node_output_bytes=16 * MIB, node_spool_bytes=24 * MIB)
     async with (
@@ -105,7 +104,6 @@ async def test_a_stalled_client_costs_no_other_its_pipeline(new_server):
         assert server.spools.memory_bytes == 0
 
 
-@pytest.mark.long
 async def test_a_client_that_reads_needs_no_spool(new_server):
     limits = NodeLimits(node_output_bytes=2 * MIB, node_spool_bytes=0)
     async with new_server(limits=limits) as server, raw_client(server) as client:
@@ -116,7 +114,6 @@ async def test_a_client_that_reads_needs_no_spool(new_server):
         assert is_complete
 
 
-@pytest.mark.long
 async def test_a_full_spool_does_not_concern_a_client_that_has_sent_all(new_server, monkeypatch):
     monkeypatch.setattr(read_ahead, "REFUSE_AFTER_S", 0.01)
     async with new_server() as server, raw_client(server) as client:
@@ -134,7 +131,6 @@ async def test_a_full_spool_does_not_concern_a_client_that_has_sent_all(new_serv
         await writer.wait_closed()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("last", "has_spool"), [("PING", True), ("RESET", False)])
 async def test_only_a_client_with_a_login_gets_a_spool(new_server, last, has_spool):
     async with new_server() as server, raw_client(server) as client:

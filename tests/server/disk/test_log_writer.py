@@ -380,6 +380,7 @@ def segments(disk):
     return sorted(name for name in disk.names() if name.endswith(".wal"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_slow", [False, True], ids=["on the loop", "in the thread"])
 async def test_old_segments_are_removed_in_a_thread(new_store, disk, is_slow):
     store = new_store(segment_size=SEGMENT_SIZE)

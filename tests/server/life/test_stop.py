@@ -11,6 +11,8 @@ import uvloop
 
 from quorate.server.life.stop import fatal_error
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(params=[asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
 def reported(request):
@@ -42,7 +44,6 @@ async def fail_in_task(error):
     raise error
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "error",
     [
@@ -58,7 +59,6 @@ def test_own_errors_end_the_server(reported, error):
     assert reported(lambda loop: loop.create_task(fail_in_task(error)) and None) == [error]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "error",
     [
@@ -72,7 +72,6 @@ def test_late_connection_errors_end_nothing(reported, error):
     assert reported(lambda loop: loop.create_future().set_exception(error)) == [None]
 
 
-@pytest.mark.long
 def test_an_error_without_exception_ends_it(reported):
     (failure,) = reported(lambda loop: loop.call_exception_handler({"message": "a broken handle"}))
     assert str(failure) == "a broken handle"

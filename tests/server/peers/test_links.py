@@ -182,6 +182,7 @@ def vote(number: int) -> RequestVote:
     return RequestVote(number, 1, 0, 0)
 
 
+@pytest.mark.long
 async def test_messages_arrive_in_order(members):
     one, two = Peer(ONE, members), Peer(TWO, members)
     async with running(one, two):
@@ -232,6 +233,7 @@ async def test_receipts_of_a_node_that_does_not_answer_are_no_sign_of_life(membe
         assert not one.signs_of_life
 
 
+@pytest.mark.long
 async def test_connections_may_lead_elsewhere(members):
     # Node 2 listens at its address, but node 1 is told to connect to another one.
     unused = members[2].peer_address
@@ -242,6 +244,7 @@ async def test_connections_may_lead_elsewhere(members):
         assert one.failures[TWO].startswith(f"{two.address}: ")
 
 
+@pytest.mark.long
 async def test_messages_without_a_link_are_dropped(members):
     one, two = Peer(ONE, members), Peer(TWO, members)
     async with running(one):
@@ -253,6 +256,7 @@ async def test_messages_without_a_link_are_dropped(members):
             assert await two.messages.get() == (ONE, vote(2))
 
 
+@pytest.mark.long
 async def test_a_lost_link_is_made_again(members):
     one, two = Peer(ONE, members), Peer(TWO, members)
     async with running(one):
@@ -264,6 +268,7 @@ async def test_a_lost_link_is_made_again(members):
             await one.await_change(TWO, up=False)
 
 
+@pytest.mark.long
 async def test_a_caller_is_called_back_at_once(members, monkeypatch):
     # Two servers had been restarted one after the other. The new leader needed the second one for a
     # majority, and waited before it tried to connect again.
@@ -653,6 +658,7 @@ async def test_a_reset_caller_is_logged_by_host(members, caplog):
     assert "broken off: node 2 broke the protocol" in line
 
 
+@pytest.mark.long
 @stepped
 async def test_a_silent_caller_times_out(members, caplog):
     caplog.set_level(logging.WARNING, "quorate")
@@ -734,6 +740,7 @@ async def until(condition: Callable[[], bool]) -> None:
         await asyncio.sleep(0)
 
 
+@pytest.mark.long
 @stepped
 async def test_waits_between_attempts_double(members):
     loop = asyncio.get_running_loop()

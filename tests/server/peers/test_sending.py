@@ -7,10 +7,9 @@ import pytest
 import uvloop
 from tests.server.peers.test_links import ONE, TWO, Peer, members, running, vote  # noqa: F401
 
-pytestmark = pytest.mark.lowest_versions
+pytestmark = [pytest.mark.lowest_versions, pytest.mark.long]
 
 
-@pytest.mark.long
 def test_message_leaves_while_the_event_loop_is_blocked(members):  # noqa: F811 - a fixture
     """A leader's fsync blocks its event loop, and its followers must write meanwhile."""
     has_arrived = threading.Event()

@@ -17,6 +17,8 @@ from quorate.storage.snapshots import RECEIVED
 from quorate.storage.store import Store
 from quorate.wire.resp_client import encode_command
 
+pytestmark = pytest.mark.long
+
 KIB = 1024
 SETTINGS = SnapshotSettings(max_raft_state=256 * KIB)
 RAFT = Settings(election_timeout_us=60_000_000)
@@ -167,7 +169,6 @@ def trio(tmp_path):
     return Trio(tmp_path)
 
 
-@pytest.mark.long
 async def test_a_transfer_resumes_after_a_broken_link(trio):
     async with trio.node(1) as one, trio.node(2):
         await one.lead(NodeId(2))
@@ -193,7 +194,6 @@ async def test_a_transfer_resumes_after_a_broken_link(trio):
                 assert await call(three, "GET", key) == VALUE
 
 
-@pytest.mark.long
 async def test_a_damaged_snapshot_is_replaced(trio):
     async with trio.node(1) as one, trio.node(2) as two:
         await one.lead(NodeId(2))

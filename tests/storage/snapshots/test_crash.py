@@ -25,6 +25,8 @@ from quorate.storage.frames import HEADER_SIZE
 from quorate.storage.snapshots import SnapshotPart
 from quorate.storage.store import Store
 
+pytestmark = pytest.mark.long
+
 
 class Log(NamedTuple):
     """The contents of the log."""
@@ -287,7 +289,6 @@ def live(disk: MemoryDisk, rng: random.Random, possible: Possible, steps: int) -
     Life(disk, rng, possible).live(steps)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(12))
 def test_power_loss_at_any_operation(seed):
     """Each turn stops one operation later, until the node completes all its steps."""
@@ -310,7 +311,6 @@ def test_power_loss_at_any_operation(seed):
             break
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(100))
 def test_repeated_crashes(seed):
     """Also while a start repairs what an earlier crash left."""
@@ -338,7 +338,6 @@ def damage_newest(disk: MemoryDisk, rng: random.Random) -> None:
 
 
 @pytest.mark.parametrize("seed", range(150))
-@pytest.mark.long
 def test_damage_keeps_the_last_index(seed):
     """The node may have acknowledged all of this, and its vote depends on it."""
     rng = random.Random(seed)

@@ -53,6 +53,7 @@ async def in_assert(node):
     assert await node.call(Tally.add, "a") < 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("client", "text"),
     [

@@ -11,10 +11,11 @@ from tests.testing.classes.runs import Tally, client_of, failure_of
 from quorate.node.features.local_calls import LocalCalls
 from quorate.testing import Simulation
 
+pytestmark = pytest.mark.long
+
 CLIENTS = [client_of(Tally)] * 3
 
 
-@pytest.mark.long
 @pytest.mark.interpreted
 def test_stale_query_is_found(monkeypatch):
     def confirm_without_the_leader(self):

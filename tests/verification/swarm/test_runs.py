@@ -143,6 +143,7 @@ def lost_votes(monkeypatch):
     raft_plants.vote_not_persisted(monkeypatch)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("lost_votes")
 @pytest.mark.interpreted
 def test_failure_is_described():

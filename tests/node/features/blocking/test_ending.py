@@ -98,6 +98,7 @@ def test_loss_is_reported_long_after_the_last_waiter_has_gone(cluster):
     assert "what BLPOP took from 'k'" in cluster.follower.audit[-1]
 
 
+@pytest.mark.long
 def test_move_in_flight_is_answered_after_the_end_of_the_input(cluster):
     (waiter,) = cluster.with_attempts_in_flight(["BRPOPLPUSH k to 0"], "RPUSH k a")
     waiter.finish()

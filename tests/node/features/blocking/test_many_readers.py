@@ -1,5 +1,6 @@
 """Readers of one stream share a read index and a reply."""
 
+import pytest
 from tests.node.features.blocking.queue_cluster import MS
 
 from quorate.node.features.blocking.readers import GROUP_WAIT_US, MAX_SHARED_BYTES
@@ -73,6 +74,7 @@ def test_group_on_a_follower_that_lags_misses_no_acknowledged_entry(cluster):
     assert [reader.take_replies() for reader in readers] == [[[[b"s", [entry(1), entry(2)]]]]] * 2
 
 
+@pytest.mark.long
 def test_readers_without_a_read_index_fail_like_other_reads(cluster):
     cluster.isolate(cluster.follower.id)
     readers = [cluster.send(cluster.follower, call) for call in (WAIT, WAIT, "GET k")]

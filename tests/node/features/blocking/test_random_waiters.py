@@ -10,6 +10,8 @@ from tests.support.soak import new_seeds
 
 from quorate.replica.settings import SnapshotSettings
 
+pytestmark = pytest.mark.long
+
 CALLS = ["BLPOP a b {}", "BRPOP b {}", "BLMPOP {} 2 b a LEFT COUNT 2", "BRPOPLPUSH a b {}"]
 
 
@@ -31,7 +33,6 @@ def act_at_random(cluster, rng, clients):
         cluster.run_until_led().node.transfer_leadership(cluster.now)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, 1, *new_seeds(198)])
 def test_each_job_is_delivered_once(seed):
     rng = random.Random(seed)

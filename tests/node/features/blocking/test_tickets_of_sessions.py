@@ -122,6 +122,7 @@ def test_unused_early_ticket_passes_to_the_next_waiter(cluster):
     assert second.take_replies()[0] > 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "commands",
     [["XADD k * f a"], ["QUORATE.EXEC 0 3 LPUSH k a 3 SET k a"], ["LPUSH k a", "SET k a"]],

@@ -264,6 +264,7 @@ def test_skipped_reply_stays_skipped(cluster):
     assert client.take_replies() == [1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("database", "command"), [(0, "RENAME old k"), (1, "SWAPDB 0 1"), (1, "MOVE old 1")]
 )

@@ -183,6 +183,7 @@ def test_the_first_password_shuts_out_open_connections(cluster):
     assert wrong.client.is_closed
 
 
+@pytest.mark.long
 def test_an_old_password_on_a_node_without_a_leader_reaches_no_data(secure, admin):
     alone = secure.followers[0]
     secure.isolate(alone.id)
@@ -242,6 +243,7 @@ def test_a_transaction_is_refused_as_a_whole(secure, admin):
     assert app("EXEC", "DBSIZE") == ["NOPERM", 0]
 
 
+@pytest.mark.long
 def test_sessions_belong_to_their_user(secure, admin):
     assert admin("ACL SETUSER app -@all +set") == [b"OK"]
     app = Talk(secure, secure.leader, "app pw")

@@ -17,7 +17,7 @@ from quorate.node.calls.traits import Trait
 from quorate.node.parts import COMMAND_TABLE
 from quorate.wire.announcement import LEVELS
 
-pytestmark = needs_redis(7, 2)
+pytestmark = [needs_redis(7, 2), pytest.mark.long]
 
 COMMANDS = COMMAND_TABLE.at(LEVELS.highest).values()
 
@@ -47,7 +47,6 @@ def shared(admin):
     return {name: info for name, info in zip(names, infos, strict=True) if info}
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("category", [each for each in CATEGORIES if each != "quorate"])
 def test_each_command_of_a_category_is_refused(both, admin, shared, category):
     ours, theirs = (
@@ -83,7 +82,6 @@ def test_categories_and_commands_of_quorate(both, admin):
                 assert user.ours(command.name, *arguments).startswith("NOPERM")
 
 
-@pytest.mark.long
 def test_each_key_of_each_command_needs_the_same_rights(admin, shared):
     for name, rule in {
         "none": "",
@@ -158,7 +156,6 @@ def set_user(admin, change):
     assert ours == theirs, change
 
 
-@pytest.mark.long
 @few_examples
 @given(st.lists(st.lists(rules, max_size=4), max_size=6), st.lists(calls, max_size=4))
 def test_rules_are_read_and_shown_alike(both, admin, changes, tried):
@@ -175,7 +172,6 @@ def test_rules_are_read_and_shown_alike(both, admin, changes, tried):
         user("AUTH", "u", "q")
 
 
-@pytest.mark.long
 @few_examples
 @given(
     one_of("+@all +@read +@write"),
@@ -218,7 +214,6 @@ def test_each_call_of_a_script_is_checked(admin, both):
     admin("ACL", "DELUSER", "lua")
 
 
-@pytest.mark.long
 def test_scripts_at_maxmemory(admin):
     admin("SET", "lua:full", 1)
     admin("CONFIG", "SET", "maxmemory", 1)

@@ -8,7 +8,7 @@ from tests.kv.redis_server import needs_redis, running_redis
 from tests.node.memory_cluster import Cluster, encode
 from tests.support.soak import new_seeds
 
-pytestmark = needs_redis(7, 2)
+pytestmark = [needs_redis(7, 2), pytest.mark.long]
 
 CHANNELS = ("a", "ab", "b", "")
 PATTERNS = ("a*", "[b-c]")
@@ -54,7 +54,6 @@ def until_the_end(file):
     return b"".join(lines) + END + b"\r\n"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, 1, *new_seeds(38)])
 def test_conversation(seed):
     rng, cluster = random.Random(seed), Cluster(1)

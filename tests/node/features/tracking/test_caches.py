@@ -8,6 +8,8 @@ from tests.support.soak import new_seeds
 
 from quorate.node.limits import NodeLimits
 
+pytestmark = pytest.mark.long
+
 KEYS = [b"%d" % number for number in range(6)]
 GET_IN_SCRIPT = "return redis.call('GET', ARGV[1])"
 
@@ -63,7 +65,6 @@ class CachingClient:
                 self.cache[key] = reply[0] if isinstance(reply, list) else reply
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, *new_seeds(99)])
 def test_caches_equal_the_data_whenever_the_cluster_is_quiet(seed):
     rng = random.Random(seed)

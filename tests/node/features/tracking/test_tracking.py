@@ -314,6 +314,7 @@ def test_node_that_jumps_by_a_snapshot_closes_its_trackers():
     assert [each.is_closed for each in (client, target, plain)] == [True, True, False]
 
 
+@pytest.mark.long
 def test_cache_is_emptied_before_a_reply_from_behind_a_snapshot():
     """The connection ended only after its replies, and so its client kept old values meanwhile."""
     cluster = Cluster(snapshots=SnapshotSettings(max_raft_state=8 * 1024))

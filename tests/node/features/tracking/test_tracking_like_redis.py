@@ -11,6 +11,8 @@ from tests.kv.redis_server import needs_redis, running_redis
 from tests.node.features.tracking.caller import Caller, plain
 from tests.node.memory_cluster import Cluster
 
+pytestmark = pytest.mark.long
+
 options = st.lists(
     st.sampled_from(
         ["BCAST", "optin", "OPTOUT", "NOLOOP", "PREFIX", ("REDIRECT", 2**40), ("REDIRECT", "x")]
@@ -45,7 +47,6 @@ def pushes_of(redis):
     return plain(received[:-1])
 
 
-@pytest.mark.long
 @needs_redis(7, 2)
 @few_examples
 @given(mode=modes, rounds=st.lists(st.tuples(st.lists(commands, max_size=6), keys), max_size=6))
