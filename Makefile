@@ -51,8 +51,8 @@ WITH_LOWEST := $(LOWEST_VENV)/bin/python -m pytest --quiet -n 4 $(GROUPS)
 PROCESSES := (processes or machines)
 NIGHT := --hypothesis-profile=night --processor-seconds 1800
 
-# `make install-test-programs` puts promtool here, and Node.js if the system's is too old.
-export PATH := $(CURDIR)/build/nodejs/bin:$(CURDIR)/build/prometheus/usr/bin:$(PATH)
+# .ci/install-node puts Node.js here if the system's is too old.
+export PATH := $(CURDIR)/build/nodejs/bin:$(PATH)
 
 # Tests start hundreds of processes. Without cached bytecode, each would compile all modules.
 unexport PYTHONDONTWRITEBYTECODE
@@ -108,6 +108,7 @@ format: $(INSTALLED)  ## format the code and apply ruff's automatic fixes
 
 install-test-programs: $(INSTALLED)  ## install Redis, MinIO, Chromium and others, so that no test is skipped (Debian, as root)
 	.ci/install
+	.ci/install-node
 	$(MAKE) $(JOBS_INSTALLED)
 
 prepare-tests: $(COMPILED) install-test-programs $(LOWEST_INSTALLED)
@@ -168,7 +169,7 @@ soak-examples: $(INSTALLED) $(COMPILED)
 soak-seeds: $(INSTALLED) $(COMPILED)
 	$(IN_PROCESS) -m "soak and not $(PROCESSES)"
 
-# Celery's files take minutes. The others use only msgspec, whose lowest version is the pinned one.
+# Celery's files take minutes. The others mainly test msgspec, whose lowest version is the pinned one.
 soak-lowest-versions: $(LOWEST_INSTALLED)
 	$(WITH_LOWEST) -m "not lowest_versions and not machines and not soak" \
 	    tests/client/test_celery*.py tests/codec tests/wire tests/storage/test_store.py

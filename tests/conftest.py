@@ -8,6 +8,7 @@ searches longer, for new examples.
 import contextlib
 import gc
 import itertools
+import os
 import signal
 import tempfile
 from collections.abc import Callable, Generator, Iterator
@@ -108,6 +109,8 @@ def pytest_sessionstart(session: pytest.Session) -> None:
     parent = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)  # proxies may outlive a test
     session.config.stash[_RUNTIME_DIRECTORIES] = parent.name
     session.config.add_cleanup(parent.cleanup)
+    # Like the Makefile, prefer the Node.js that `.ci/install-node` has fetched.
+    os.environ["PATH"] = f"{session.config.rootpath}/build/nodejs/bin:{os.environ['PATH']}"
     # A shell starts background jobs with SIGINT ignored, which the tests' programs would inherit.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)

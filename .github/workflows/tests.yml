@@ -53,6 +53,8 @@ jobs:
         run: make test-compiled
       - name: Run the long tests that need the source
         run: make test-interpreted
+      - name: Install the job libraries
+        run: make build/jobs/.installed
       - name: Test compiled servers
         run: make test-processes
       - name: Test the lowest versions of the dependencies

@@ -95,6 +95,7 @@ def test_same_as_glob(pattern, keys):
     assert [bool(matches(key)) for key in keys] == [glob_matches(pattern, key) for key in keys]
 
 
+@pytest.mark.both_builds
 @pytest.mark.processor(3)
 def test_a_long_key_takes_little_time():
     """A user with such a pattern could stall a node for many seconds by one command."""

@@ -10,14 +10,16 @@ import pytest
 from quorate.node.monitoring.metrics import METRICS
 
 DEPLOYED = Path(__file__).parents[2] / "deploy/monitoring"
+_UNPACKED = Path(__file__).parents[2] / "build/prometheus/usr/bin/promtool"
+_PROMTOOL = shutil.which(_UNPACKED) or shutil.which("promtool")
 needs_promtool = pytest.mark.skipif(
-    shutil.which("promtool") is None, reason="needs promtool, of Debian's package prometheus"
+    _PROMTOOL is None, reason="needs promtool: run `make install-test-programs`"
 )
 
 
 def promtool(*arguments, text=None):
     done = subprocess.run(
-        ["promtool", *map(str, arguments)], input=text, capture_output=True, text=True, check=False
+        [_PROMTOOL, *map(str, arguments)], input=text, capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
 

@@ -4,9 +4,10 @@ A stage that fails does not stop the others. A stage that passes leaves a checks
 in `build/passed/`, and later runs skip it while that checksum is the same. With `CI=true`, nothing
 is skipped. Nothing is ever retried within a run.
 
-Every file that git does not ignore is an input of every stage, with two exceptions. A test module
-counts only if the stage collects it, or if another module imports it. A Markdown page counts only
-if the stage's tests or their helpers mention its file name.
+The inputs are the installed programs, and the files that git does not ignore. Most stages can leave
+out two kinds of file: a test module that the stage does not collect and no other module imports,
+and a Markdown page whose file name the stage's tests and their helpers never mention. The linters
+and the tests in `tests/repository` read the whole checkout, so their stages leave out nothing.
 """
 
 import hashlib
@@ -15,7 +16,7 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
@@ -23,7 +24,7 @@ from typing import NamedTuple
 from tests.support.stages import may_have_tests
 
 PASSED = Path("build/passed")
-_SETTING = re.compile(r"(PYTEST|PYTHON|QUORATE|HYPOTHESIS).*|.*_FOR_TESTS|JOBS_LIBRARIES|MAKEFLAGS")
+_SETTING = re.compile(r"(PYTEST|PYTHON|QUORATE|HYPOTHESIS).*|.*_FOR_TESTS|JOBS_LIBRARIES")
 """The environment variables that can change which tests run, or their results."""
 _CODE = re.compile(r"(tests|benchmarks)/.*\.py")
 _IMPORT = re.compile(r"\btests\.[\w.]+(?: import (?:\([^)]*\)|.*))?")
@@ -57,7 +58,7 @@ PREPARATION = Stage("install and compile", "--jobs=3 --output-sync prepare-tests
 LINT = Stage("linters", "lint")
 TESTS = (
     Stage("quick tests", "test", "quick"),
-    Stage("compiled core", "test-compiled"),  # it includes tests/repository
+    Stage("compiled core", "test-compiled"),
     Stage("interpreted core", "test-interpreted", "interpreted"),
     Stage("lowest versions", "test-lowest-versions", "lowest-versions"),
     Stage("real servers", "test-processes-concurrent", "processes"),
@@ -84,12 +85,25 @@ def inputs_of(stage: Stage, files: dict[str, bytes]) -> set[str]:
     return files.keys() - unused
 
 
-def checksum_of_inputs(stage: Stage) -> str:
+def installed_programs() -> object:
+    """Returns a value that changes when a test may get a program that it has missed so far."""
+    patterns = ".venv/.installed", "build/*/.installed", "build/*/bin", "build/*/usr"
+    places = [found for pattern in patterns for found in sorted(Path().glob(pattern))]
+    places += filter(Path.exists, map(Path, [*os.get_exec_path(), ".git/shallow"]))
+    return os.getuid(), [(place, place.stat().st_mtime_ns) for place in places]
+
+
+def checksum_of_inputs(stage: Stage) -> str | None:
+    """Returns None if git cannot list the files, for example in an unpacked archive."""
     listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
-    names = os.fsdecode(subprocess.check_output(listing)).split("\0")
+    try:
+        names = os.fsdecode(subprocess.check_output(listing, stderr=subprocess.DEVNULL)).split("\0")
+    except OSError, subprocess.CalledProcessError:
+        return None
     files = {name: Path(name).read_bytes() for name in names if Path(name).is_file()}
     settings = sorted(each for each in os.environ.items() if _SETTING.fullmatch(each[0]))
-    checksum = hashlib.sha256(repr((sys.version, settings)).encode())
+    programs = None if stage is LINT else installed_programs()  # it runs beside their installation
+    checksum = hashlib.sha256(repr((sys.version, settings, programs)).encode())
     for name in sorted(inputs_of(stage, files)):
         checksum.update(repr((name, os.access(name, os.X_OK), len(files[name]))).encode())
         checksum.update(files[name])
@@ -103,6 +117,7 @@ def run(stage: Stage, *, is_live: bool = True) -> Result:
     shown = 0
     with subprocess.Popen(
         ["make", "--keep-going", "--no-print-directory", *stage.targets.split()],
+        env=os.environ | {"MAKEFLAGS": ""},  # with -i or -n, a failure would go unnoticed
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -136,30 +151,43 @@ def run_if_needed(stage: Stage, *, is_prepared: bool = True, is_live: bool = Tru
         return Result(stage, "unchanged")
     record.unlink(missing_ok=True)
     result = run(stage, is_live=is_live)
-    if result.outcome == "passed" and is_prepared and checksum_of_inputs(stage) == inputs:
+    if (
+        result.outcome == "passed"
+        and is_prepared
+        and inputs
+        and checksum_of_inputs(stage) == inputs
+    ):
         PASSED.mkdir(parents=True, exist_ok=True)
         record.write_text(inputs)
     return result
 
 
-def main() -> int:
-    started = time.perf_counter()
+def run_all() -> Iterator[Result]:
     with ThreadPoolExecutor() as pool:
         lint = pool.submit(run_if_needed, LINT, is_live=False)
-        prepared = run(PREPARATION)
-    results = [prepared, lint.result()]
-    results += (run_if_needed(stage, is_prepared=prepared.outcome == "passed") for stage in TESTS)
+        yield (prepared := run(PREPARATION))
+    yield lint.result()
+    for stage in TESTS:
+        yield run_if_needed(stage, is_prepared=prepared.outcome == "passed")
+
+
+def main() -> int:
+    started, results = time.perf_counter(), []
+    try:
+        for result in run_all():
+            results.append(result)  # noqa: PERF402 - an interrupted run keeps its results
+        is_failed = any(result.outcome == "FAILED" for result in results)
+        outcome, status = ("FAILED", 1) if is_failed else ("passed", 0)
+    except KeyboardInterrupt:
+        outcome, status = "STOPPED", 130
 
     print("\n=== summary")
     for result in results:
         print(f"{result.outcome:9} {result.seconds:5.0f} s  {result.stage.name}")
         for failure in result.failures:
             print(f"    {failure}")
-    failed = [result.stage.targets.split()[-1] for result in results if result.outcome == "FAILED"]
-    print(f"{'FAILED' if failed else 'passed':9} {time.perf_counter() - started:5.0f} s  in all")
-    if failed:
-        print(f"\nRun .ci/run again after a fix, or only: make {' '.join(failed)}")
-    return bool(failed)
+    print(f"{outcome:9} {time.perf_counter() - started:5.0f} s  in all")
+    return status
 
 
 if __name__ == "__main__":

@@ -9,9 +9,9 @@ fresh process, and so does one with unusual options or an unusual environment.
 - The parent forks twice, and the test's process adopts the orphan. So the test can signal and wait
   for it like for any other child.
 - A forked process skips Python's startup, shares memory with its parent, and shows its parent's
-  command line in `/proc`. Tests whose subject is startup, imports, signals or memory therefore need
-  the marker `fresh_processes`. So do tests of a node's disk usage, because a forked node's log
-  segments are small.
+  command line and environment in `/proc`. A forked node also has small log segments. So a test
+  needs the marker `fresh_processes` if it is about startup (including imports, and signals that
+  arrive meanwhile), memory or disk usage.
 """
 
 import contextlib
@@ -150,6 +150,8 @@ def _kind_of(command, environment):
     match arguments:
         case ["-m", "quorate.cli", subcommand, *_] if subcommand in _SERVERS:
             program = subcommand
+        case ["-m", "quorate.cli", "lock", *_]:  # it reads its environment from /proc
+            return None
         case ["-m", "quorate.cli", *_]:
             program = "command"
         case ["-m", module, *rest] if library := _JOB_LIBRARY.search(module):

@@ -1,6 +1,7 @@
 """The runner behind `.ci/run`, in a small repository whose stages only report that they ran."""
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -14,6 +15,7 @@ MAKEFILE = """
 .DEFAULT:
 \t@echo $@ >> build/ran
 \t@if [ -f build/edit-in-$@ ]; then echo >> src/product.py; fi
+\t@if [ -f build/interrupt-$@ ]; then kill -INT 0; fi
 \t@if [ -f build/fail-$@ ]; then echo "FAILED tests/test_$@.py::test_it - no"; exit 1; fi
 """
 MARK = "pytestmark = pytest.mark."
@@ -42,7 +44,7 @@ class Checkout:
         subprocess.run(["git", "add", "."], cwd=root, check=True)
 
     def append(self, name, text="\n"):
-        (self.root / name).parent.mkdir(exist_ok=True)
+        (self.root / name).parent.mkdir(parents=True, exist_ok=True)
         with (self.root / name).open("a") as file:
             file.write(text)
 
@@ -57,6 +59,7 @@ class Checkout:
             capture_output=True,
             text=True,
             check=False,
+            process_group=0,
         )
         assert ended.returncode == status, ended.stdout + ended.stderr
         self.summary = ended.stdout.partition("=== summary")[2]
@@ -102,6 +105,7 @@ def test_stage_is_repeated_if_one_of_its_inputs_has_changed(checkout):
         "docs/guide.md": READ_ALL | {"test-processes-concurrent"},
         "docs/other.md": READ_ALL,
         "build/ignored": ALWAYS,
+        "build/redis/bin/redis-server": ALL - {"lint"},
     }.items():
         checkout.append(changed)
         assert checkout.run() == repeated, changed
@@ -133,3 +137,20 @@ def test_stage_is_not_remembered_if_a_file_changed_while_it_ran(checkout):
     (checkout.root / "build/edit-in-test-processes-serial").unlink()
     (checkout.root / "src/product.py").write_text("")
     assert checkout.run() == ALWAYS | {"test-processes-serial"}
+
+
+def test_interrupted_run_shows_the_failures_so_far(checkout):
+    checkout.append("build/fail-test")
+    checkout.append("build/interrupt-test-compiled")
+    assert checkout.run(status=130) == READ_ALL | {"test"}
+    assert "FAILED tests/test_test.py::test_it" in checkout.summary
+
+
+def test_options_of_make_hide_no_failure(checkout):
+    checkout.append("build/fail-test")
+    assert checkout.run(status=1, MAKEFLAGS="-i") == ALL
+
+
+def test_everything_runs_without_git(checkout):
+    shutil.rmtree(checkout.root / ".git")
+    assert checkout.run() == checkout.run() == ALL

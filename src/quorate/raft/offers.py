@@ -17,7 +17,7 @@ durable copies. No clock is involved.
 By the third rule, a read may wait for an entry that is not committed yet. So the leader offers only
 what is about to be committed anyway: nothing large, and nothing to a follower that lags. If the
 leader is replaced, the new log may never reach such a read index, and the read needs another one.
-The caller has to ask (`replica.reads`), so a server makes offers only after `Raft.allow_offers`.
+The caller must request it (`replica.reads`), so there are no offers before `Raft.allow_offers`.
 """
 
 from typing import Final

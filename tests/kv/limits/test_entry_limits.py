@@ -137,6 +137,7 @@ def test_price_lets_a_transaction_have_200_000_commands(words):
     assert 0 < server.machine.entry_steps * 1_000 < SHORT_WORK_MS * STEPS_PER_MS
 
 
+@pytest.mark.both_builds
 @pytest.mark.long
 @pytest.mark.processor(5)
 def test_reads_of_a_large_string_that_fail_end_soon():
