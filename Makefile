@@ -46,8 +46,8 @@ GROUPS := --dist loadgroup --no-loadscope-reorder
 PYTEST := $(RUN) pytest --quiet
 IN_PROCESS := $(PYTEST) -n logical --dist worksteal
 # Tests with real processes spend much of their time waiting, so there are more workers than cores.
-WITH_PROCESSES := $(PYTEST) -n 4 $(GROUPS)
-WITH_LOWEST := $(LOWEST_VENV)/bin/python -m pytest --quiet -n 4 $(GROUPS)
+WITH_PROCESSES := $(PYTEST) -n 6 $(GROUPS)
+WITH_LOWEST := $(LOWEST_VENV)/bin/python -m pytest --quiet -n 6 $(GROUPS)
 PROCESSES := (processes or machines)
 NIGHT := --hypothesis-profile=night --processor-seconds 1800
 

@@ -248,6 +248,7 @@ def test_truncated_message_is_refused(message, data):
         decode_message(encoded[:length])
 
 
+@pytest.mark.long
 @given(st.binary(max_size=60))
 def test_any_bytes_are_refused_or_valid(data):
     check_refused_or_valid(data, decode_message, encode_message)

@@ -38,6 +38,7 @@ def test_header_round_trip(header):
     assert decode_snapshot_header(encode_snapshot_record(header)) == header
 
 
+@pytest.mark.long
 @given(ends)
 def test_end_round_trip(end):
     assert decode_snapshot_end(encode_snapshot_record(end)) == end
@@ -60,6 +61,7 @@ def test_truncated_header_is_refused(header, data):
         decode_snapshot_header(encoded[: data.draw(st.integers(0, len(encoded) - 1))])
 
 
+@pytest.mark.long
 @given(st.binary(max_size=60))
 def test_any_bytes_are_refused_or_valid(data):
     check_refused_or_valid(data, decode_snapshot_header, encode_snapshot_record)

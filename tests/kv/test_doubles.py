@@ -10,6 +10,7 @@ from tests.kv.redis_server import needs_redis
 from quorate.protocol.doubles import format_double, parse_double
 
 
+@pytest.mark.long
 @given(st.floats(allow_nan=False))
 def test_a_double_is_read_back_exactly(number):
     assert parse_double(format_double(number)).hex() == number.hex()

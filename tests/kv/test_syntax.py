@@ -84,6 +84,7 @@ def test_integer_has_64_bits_and_one_spelling(text):
             parse_integer(text.encode())
 
 
+@pytest.mark.long
 @given(st.binary(max_size=32))
 @example(b"COUNTa")
 def test_keyword_is_in_capitals(argument):

@@ -65,6 +65,7 @@ def test_the_longest_hello_fits() -> None:
         decode_hello(encode_hello(msgspec.structs.replace(hello, cluster_id=longest + "x")))
 
 
+@pytest.mark.long
 @given(st.binary(max_size=60))
 def test_any_bytes_are_refused_or_valid(data: bytes) -> None:
     check_refused_or_valid(data, decode_hello, encode_hello)

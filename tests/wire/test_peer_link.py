@@ -167,6 +167,7 @@ def test_faulty_member_is_named(frame, fault):
     assert b.receive(frame) == []
 
 
+@pytest.mark.long
 @given(st.binary(max_size=80), st.sampled_from(["stranger", "magic", "open", "framed"]))
 def test_any_bytes_are_handled(data, stage):
     b = connected()[1] if stage in ("open", "framed") else listener()

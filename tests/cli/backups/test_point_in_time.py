@@ -127,6 +127,7 @@ def test_moment_as_it_is_shown_can_be_given_again(date_ms):
         assert parse_point_in_time(text) == PointInTime(date_ms=date_ms)
 
 
+@pytest.mark.long
 @given(st.integers(0, 4 * 10**9), st.sampled_from(["%FT%T", "%F %H:%M", "%Y%m%dT%H%M%S", "%FT%H"]))
 def test_iso_forms_keep_their_meaning(seconds, form):
     for zone in ("Z", "+01:00", "-0330", "+05"):
