@@ -37,6 +37,7 @@ from quorate.lab.environment.world import CheckFailedError, Edition
 from quorate.lab.runner import ClockKind, Judgement, run_scenario
 from quorate.simulator.faults.schedule import KINDS
 from quorate.simulator.settings import RunOptions, draw_options
+from quorate.storage.errors import CorruptionError
 from quorate.verification.swarm.foundings import simulate_foundings
 from quorate.verification.swarm.world import World
 
@@ -47,7 +48,7 @@ def describe_failure(plant, run):
         plant(patches)
         try:
             run()
-        except (AssertionError, ValueError, LookupError) as error:
+        except (AssertionError, ValueError, LookupError, CorruptionError) as error:
             (where,) = traceback.extract_tb(error.__traceback__)[-1:]
             return f"{type(error).__name__}: {str(error) or where.line}"
     return None
@@ -212,7 +213,6 @@ SIMULATION = {
     raft_plants.term_not_persisted: NOT_DURABLE,
     raft_plants.follower_answers_before_sync: NOT_DURABLE,
     raft_plants.leader_counts_itself_before_sync: NOT_DURABLE,
-    raft_plants.old_write_covers_new_entries: NOT_DURABLE,
     raft_plants.truncation_keeps_durable_index: NOT_DURABLE,
     raft_plants.old_terms_committed_by_counting: f"by counting|{LOST}",
     raft_plants.half_is_a_majority: NOT_DURABLE,
@@ -220,19 +220,13 @@ SIMULATION = {
     raft_plants.vote_for_shorter_log: LOST,
     raft_plants.commit_index_beyond_new_entries: f"{LOST}|{NOT_DURABLE}",
     raft_plants.conflict_answered_with_success: NOT_DURABLE,
-    raft_plants.late_request_truncates_log: NOT_DURABLE,
-    raft_plants.reads_without_majority: STALE,
     raft_plants.read_confirmed_by_old_answer: STALE,
     raft_plants.reads_before_first_commit: STALE,
     raft_plants.receipts_keep_a_deaf_leader: r"not answered, with lasting faults \(deaf\)",
-    # `term_of_proposal_ignored` alone has an effect only if an entry of another leader arrives, is
-    # committed and applied in one turn. A test of the lab finds it.
     replica_plants.duplicates_not_detected: TWICE,
     replica_plants.ordered_session_ignores_gaps: ORDER,
-    replica_plants.acknowledged_writes_repeated: TWICE,
     replica_plants.replies_never_freed: r"holds \d+ objects",
     replica_plants.overwritten_write_acknowledged: "was acknowledged",
-    replica_plants.entries_applied_again: "different states|times in",
     replica_plants.read_before_index_applied: STALE,
     replica_plants.read_index_serves_later_reads: STALE,
     replica_plants.expired_session_resends_writes: TWICE,
@@ -248,11 +242,8 @@ SIMULATION = {
     snapshot_plants.one_entry_too_many_dropped: ANY,
     snapshot_plants.log_dropped_before_snapshot_synced: "has dropped entries",
     snapshot_plants.snapshot_not_synced: FORGOTTEN,
-    snapshot_plants.snapshot_name_not_synced: FORGOTTEN,
-    snapshot_plants.old_snapshot_removed_too_early: FORGOTTEN,
     snapshot_plants.snapshot_acknowledged_too_early: NOT_COPIED,
     snapshot_plants.log_start_not_recorded: ANY,
-    snapshot_plants.new_segment_lacks_log_start: FORGOTTEN,
     snapshot_plants.segments_removed_too_early: FORGOTTEN,
     snapshot_plants.restart_ignores_snapshot: ANY,
     snapshot_plants.older_snapshot_installed: "back to",
@@ -264,7 +255,6 @@ SIMULATION = {
     storage_plants.segment_name_not_synced: REUSED,
     storage_plants.torn_tail_not_cut: NOT_CUT,
     storage_plants.failed_sync_repeated: FAILED_SYNC,
-    storage_plants.recovered_log_not_synced: REUSED,
     storage_plants.new_segment_lacks_vote: REUSED,
     storage_plants.boot_not_counted: ANY,
     storage_plants.full_disk_ignored: REUSED,
@@ -274,10 +264,8 @@ CHURN = {
     membership_plants.change_committed_by_old_majority: NOT_COPIED,
     membership_plants.two_changes_at_once: "has changed the members",
     membership_plants.change_before_first_commit: "has changed the members",
-    membership_plants.learners_count_in_quorum: NOT_COPIED,
     membership_plants.snapshot_lacks_members: "says that the members",
     membership_plants.removed_servers_cause_elections: "leaders were elected after",
-    membership_plants.server_without_its_data_accepted: f"{NOT_COPIED}|{LOST}",
     membership_plants.new_data_reuses_old_sessions: "this node has numbered",
     membership_plants.late_request_executed: "late request .* was executed",
     storage_plants.identity_name_not_synced: REUSED,
@@ -328,7 +316,6 @@ USERS = {
 COLLECTIONS = {
     collection_plants.spop_by_own_chance: STATE,
     collection_plants.snapshot_sees_later_members: STATE,
-    collection_plants.snapshot_lacks_deadlines_of_fields: STATE,
     collection_plants.size_differs_after_restore: STATE,
     collection_plants.pop_leaves_an_element: "popped twice",
     collection_plants.pop_drops_another_element: "members are lost",
@@ -347,7 +334,6 @@ SCRIPTS = {
 QUEUES = {
     queue_plants.element_lost_with_closed_connection: r"jobs \[.*\] are lost",
     queue_plants.waiter_misses_a_push: "a worker sleeps while",
-    queue_plants.subscription_outlasts_a_snapshot: "a gap",
     queue_plants.message_delivered_again_after_a_replay: "was delivered again",
     queue_plants.resuming_skips_a_message: "has a gap",
     queue_plants.resuming_repeats_a_message: "was delivered again",
@@ -359,7 +345,6 @@ QUEUES = {
 COORDINATION = {
     coordination_plants.token_is_only_the_date: "one token",
     coordination_plants.lease_ends_early: "a lease has ended early",
-    coordination_plants.lease_counts_from_the_reply: "a lease has ended early",
     coordination_plants.last_waiter_is_served_first: "was overtaken by",
     coordination_plants.commit_ignores_a_lost_lock: "with a lost lock",
     coordination_plants.feed_lacks_expiries: r"the feed has a gap|at position \d+, not",
@@ -394,7 +379,6 @@ BROKEN_DISK = (
 SWARM = (
     storage_plants.nothing_synced,
     storage_plants.directory_not_synced,
-    storage_plants.segment_name_not_synced,
     storage_plants.failed_sync_repeated,
     storage_plants.torn_tail_not_cut,
     storage_plants.torn_tail_called_corruption,
@@ -404,10 +388,7 @@ SWARM = (
     storage_plants.new_segment_lacks_vote,
     storage_plants.full_disk_ignored,
     snapshot_plants.snapshot_not_synced,
-    snapshot_plants.snapshot_name_not_synced,
-    snapshot_plants.old_snapshot_removed_too_early,
     snapshot_plants.segments_removed_too_early,
-    snapshot_plants.restart_ignores_snapshot,
     replica_plants.entries_applied_again,
 )
 
@@ -423,7 +404,6 @@ CORES = {
     membership_plants.learners_count_in_quorum: NOT_ON_MAJORITY,
     membership_plants.snapshot_lacks_members: "as of the snapshot",
     membership_plants.removed_leader_counts_itself: NOT_ON_MAJORITY,
-    membership_plants.truncation_keeps_configuration: "is in force",
 }
 
 # ---------------------------------------------------------------------- the lab
@@ -465,7 +445,6 @@ LAB = (
         DUPLICATE,
     ),
     (raft_plants.reads_without_majority, "TestStaleRead3A", "clerk", r"Get\(x\): expected:"),
-    (replica_plants.term_of_proposal_ignored, "TestOverwritten3A", "clerk", "missing element"),
     (
         replica_plants.overwritten_write_acknowledged,
         "TestOverwritten3A",

@@ -8,6 +8,7 @@ import re
 from functools import partial
 
 import pytest
+from tests.client.locks import test_keeper
 from tests.incidents import (
     test_clocks,
     test_elections,
@@ -19,9 +20,26 @@ from tests.incidents import (
     test_stalled_disk,
     test_torn_vote,
 )
+from tests.kv.data import test_packed_deadlines
+from tests.node.features.pubsub import test_resuming
 from tests.planted_bugs.catalogue import describe_failure
-from tests.planted_bugs.plants import raft_plants, replica_plants, snapshot_plants
+from tests.planted_bugs.plants import (
+    collection_plants,
+    coordination_plants,
+    membership_plants,
+    queue_plants,
+    raft_plants,
+    replica_plants,
+    snapshot_plants,
+    storage_plants,
+)
 from tests.planted_bugs.plants import scenario_plants as plants
+from tests.raft import test_membership, test_paper, test_persistence
+from tests.replica import test_replica, test_sessions
+from tests.simulated_clusters import test_snapshot_cycle
+from tests.simulator import test_operator
+from tests.storage import test_wal
+from tests.storage.snapshots import test_crash
 
 from quorate.raft.settings import Settings
 from quorate.replica.settings import SnapshotSettings
@@ -52,6 +70,31 @@ def forward_many_writes():
         test_replies.forward_many_writes(seed)
 
 
+def overwrite_a_proposal():
+    leader = test_replica.Server()
+    leader.lead()
+    test_replica.test_other_entry_at_the_index(leader)
+
+
+def answer_a_renewal_late():
+    server = test_keeper.Server()
+    ann, bob = test_keeper.Client(server, b"ann"), test_keeper.Client(server, b"bob")
+    holder = ann.acquire()
+    ann.take_events()
+    test_keeper.test_lease_counts_from_the_sending_and_ends_before_the_clusters(
+        server, ann, bob, holder
+    )
+
+
+def crash_a_store_everywhere():
+    """On several histories, because the disk chooses what a power loss keeps."""
+    for seed in range(10):
+        test_crash.test_power_loss_at_any_operation(seed)
+        test_crash.test_repeated_crashes(seed)
+
+
+power_fails = test_snapshot_cycle.test_power_fails_on_a_deposed_leader
+restore_deadlines = partial(test_packed_deadlines.test_packing_changes_no_reply, 700)
 lower_term = partial(test_elections.test_node_of_lower_term_catches_up, 1)
 stalled = test_stalled_disk.test_stalled_disk_deposes_no_leader
 isolated = partial(test_stalled_disk.test_isolated_stalled_leader_serves_nothing, is_paused=False)
@@ -72,6 +115,7 @@ clock_jump = partial(test_clocks.jump, is_leader=True)
 DIFFERENT_LOGS = "have applied the same log"
 NOT_EXECUTED = "it was reported as not executed, but took effect"
 FORGOTTEN = "found term .* on its disk, where"
+DAMAGED = "is damaged at|Possible|DurableState"
 
 BUGS = [
     (plants.old_pre_votes_ignored, "there is a leader", lower_term),
@@ -99,6 +143,55 @@ BUGS = [
     (plants.term_and_vote_in_two_records, FORGOTTEN, torn_vote),
     (raft_plants.vote_not_persisted, "a torn vote", torn_vote),
     (plants.clock_jump_counts_as_time, "its session has expired", clock_jump),
+    (
+        raft_plants.old_write_covers_new_entries,
+        "durable_index",
+        test_persistence.test_write_confirms_only_current_entries,
+    ),
+    (
+        raft_plants.late_request_truncates_log,
+        "Right contains",
+        test_paper.test_append_3_no_conflict,
+    ),
+    (raft_plants.reads_without_majority, "a stale read", paused),
+    (
+        replica_plants.acknowledged_writes_repeated,
+        "STALE",
+        test_sessions.test_acknowledged_number_is_stale,
+    ),
+    (replica_plants.term_of_proposal_ignored, "NotProposed", overwrite_a_proposal),
+    (snapshot_plants.snapshot_name_not_synced, FORGOTTEN, power_fails),
+    (snapshot_plants.restart_ignores_snapshot, FORGOTTEN, power_fails),
+    (snapshot_plants.old_snapshot_removed_too_early, DAMAGED, crash_a_store_everywhere),
+    (
+        snapshot_plants.new_segment_lacks_log_start,
+        DAMAGED,
+        test_wal.test_start_outlives_the_segment_that_recorded_it,
+    ),
+    (storage_plants.recovered_log_not_synced, DAMAGED, crash_a_store_everywhere),
+    (storage_plants.segment_name_not_synced, DAMAGED, crash_a_store_everywhere),
+    (
+        membership_plants.learners_count_in_quorum,
+        "commit|majority",
+        test_membership.test_learners_do_not_make_up_a_majority,
+    ),
+    (
+        membership_plants.truncation_keeps_configuration,
+        r"\(1, 2\) != \(1, 2, 3\)",
+        test_membership.test_truncated_change_is_undone,
+    ),
+    (
+        membership_plants.server_without_its_data_accepted,
+        "1 != 0",
+        test_operator.test_server_without_its_data_is_refused,
+    ),
+    (collection_plants.snapshot_lacks_deadlines_of_fields, "1 != -1", restore_deadlines),
+    (
+        queue_plants.subscription_outlasts_a_snapshot,
+        "has_gap",
+        test_resuming.test_node_that_installed_a_snapshot_reports_a_gap,
+    ),
+    (coordination_plants.lease_counts_from_the_reply, "expires_at", answer_a_renewal_late),
 ]
 
 

@@ -95,6 +95,22 @@ def test_learner_without_promotion():
     assert cluster[1].raft.commit_index < entry.index
 
 
+def test_learners_do_not_make_up_a_majority():
+    """The leader and two learners are most of the members, but only one of three voters."""
+    cluster = RaftCluster(3, settings=PRODUCTION)
+    configuration = lead(cluster)
+    for node in (4, 5):
+        cluster.add(node)
+        configuration = configuration.with_learner(Member(NodeId(node)), promote=False)
+        cluster.change(1, configuration)
+        cluster.run(2 * HEARTBEAT)
+    cluster.isolate(2, 3)
+    entry = cluster.propose(1)
+    cluster.run(HEARTBEAT)
+    assert cluster[4].raft.last_index == cluster[5].raft.last_index == entry.index
+    assert cluster[1].raft.commit_index < entry.index
+
+
 def test_removal_changes_the_majority():
     cluster = RaftCluster(3, settings=PRODUCTION)
     configuration = lead(cluster)

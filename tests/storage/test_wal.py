@@ -123,6 +123,17 @@ def test_moved_start_in_a_new_segment():
     assert len(contents.entries[-1].data) == 3000
 
 
+def test_start_outlives_the_segment_that_recorded_it():
+    disk = MemoryDisk()
+    log = new_log(disk)
+    save(log, write(1, entry(1, 1), entry(2, 1)), write(1, start=(2, 1)))
+    save(log, write(1, entry(3, 1, bytes(SEGMENT_SIZE))))
+    assert segment_numbers(disk) == [1, 2]
+    disk.remove(segment_name(1))
+    contents = reopen(disk)[1]
+    assert (contents.start, [each.index for each in contents.entries]) == (LogStart(2, 1), [3])
+
+
 def test_invalid_start_is_refused():
     log = new_log(MemoryDisk())
     save(log, write(2, entry(1, 2), entry(2, 2), entry(3, 2)), write(2, start=(2, 2)))
