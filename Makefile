@@ -93,7 +93,7 @@ lint: $(INSTALLED)  ## run ruff, mypy and import-linter
 	    echo $$linter; $(VENV)/bin/$$linter || status=1; \
 	done; exit $$status
 
-test: $(INSTALLED)  ## run the quick tests, which need only Python (about 90 s on two cores)
+test: $(INSTALLED)  ## run the quick tests, which need only Python (40 to 90 s on two cores)
 	$(PYTEST) -n logical $(GROUPS) --stage quick
 
 format: $(INSTALLED)  ## format the code and apply ruff's automatic fixes
