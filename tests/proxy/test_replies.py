@@ -133,7 +133,7 @@ def test_subscription_without_a_node_does_not_extend_the_timeout_of_a_message():
     subscriber, publisher = rig.connect(), rig.connect()
     rig.crash()
     subscriber.begin("SUBSCRIBE a")
-    assert publisher.call("PUBLISH a m") == ["NOTEXECUTED"]
+    assert publisher.call("PUBLISH a m") == ["UNKNOWN"]
     assert publisher.waited_s < 0.11
 
 

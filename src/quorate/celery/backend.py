@@ -37,13 +37,11 @@ from quorate.celery.urls import (
     node_urls,
     timeout_options,
 )
+from quorate.protocol.client_libraries import MAX_RESERVED_RESULT_BYTES
 from quorate_kombu import TRANSPORT_NAME
 
 MAX_SCRIPTED_BYTES = 64 * 1024
 """A larger state is stored without a script, whose memory is limited."""
-MAX_RESERVED_RESULT_BYTES = 512
-"""In a full cluster, a larger result becomes a failure. Results stay for a day, so each must take
-less of the reserve than its task's message frees."""
 
 # The arguments: the new state, the guess, and the seconds until it expires (0 for never).
 _STORE = """local stored = redis.call('GET', KEYS[1])

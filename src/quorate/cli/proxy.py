@@ -25,7 +25,7 @@ from quorate.protocol.client_libraries import DEFAULT_TIMEOUT_US
 from quorate.proxy.core.settings import ProxySettings
 from quorate.proxy.server import DRAIN_TIMEOUT_S, ProxyConfig, run_proxy
 from quorate.server.ports.listening import CannotListenError
-from quorate.server.ports.reachability import why_not_served
+from quorate.server.ports.reachability import reaches, why_not_served
 from quorate.server.start_checks import check_ports
 from quorate.wire.resp_limits import MIB
 
@@ -193,8 +193,8 @@ def proxy(  # noqa: PLR0913 - its options
         raise CommandFailure(str(error)) from error
     if not has_finished:
         raise CommandFailure(
-            "stopped before all commands had ended: their outcome is unknown, and an element that "
-            "one of them has popped may be lost"
+            "stopped before all commands had ended: their outcome is unknown, and a message or a "
+            "popped element may be lost"
         )
 
 
@@ -226,5 +226,8 @@ def _sentinel_address(given: str | None, servers: tuple[str, ...]) -> str | None
 def _check(config: ProxyConfig) -> None:
     if config.settings.max_buffer_bytes < _LEAST_BUFFER_BYTES:
         raise ConfigError(f"--max-buffer-bytes: give at least {_LEAST_BUFFER_BYTES // MIB}MiB")
-    if set(config.listen) & set(config.servers):
-        raise ConfigError("--servers has the proxy's own address: give the nodes' addresses")
+    for server in config.servers:
+        if asyncio.run(reaches(server, config.listen)):
+            raise ConfigError(
+                f"--servers has the proxy's own address {server}: give the nodes' addresses"
+            )

@@ -18,6 +18,9 @@ NO_RESEND = b"no-resend"
 """A client whose name ends in this word promises never to resend a command after a timeout."""
 SIDEKIQ_JOB_FIELD: Final = b'"jid":'
 """Every Sidekiq job contains this text."""
+MAX_RESERVED_RESULT_BYTES: Final = 512
+"""A full cluster stores no larger result of a Celery task. Results stay for a day, so each must
+take less of the reserve than its task's message frees."""
 
 
 class ClientLibrary(NamedTuple):
@@ -37,6 +40,9 @@ class ClientLibrary(NamedTuple):
     """Whether an outage must fail a blocking command, because the library would time out."""
     blocking_margin_us: int | None = None
     """How long after a blocking command's own timeout a reply still counts, if that is fixed."""
+    blocking_extra_us: int = 0
+    """If the library extends its timeout for a blocking command: what replaces `timeout_us`, after
+    the command's own timeout."""
     ignores_pushes: bool = False
     """Whether it skips unknown RESP3 pushes, and restarts its timeout at each byte of one."""
     is_celery_backend: bool = False
@@ -44,12 +50,12 @@ class ClientLibrary(NamedTuple):
 
 
 UNNAMED = ClientLibrary()
-UNNAMED_GO_REDIS = ClientLibrary(times_whole_pipeline=True)
+UNNAMED_GO_REDIS = ClientLibrary(times_whole_pipeline=True, blocking_extra_us=9_500_000)
 """It announces no name before 9.2, or with `DisableIdentity`."""
 _NEVER_RESENDS = ClientLibrary(0, may_resend=False)
 _REDIS_PY_8 = ClientLibrary(4_500_000, ignores_pushes=True)
 _LIBRARIES = {
-    rb"go-redis": ClientLibrary(times_whole_pipeline=True),
+    rb"go-redis": ClientLibrary(times_whole_pipeline=True, blocking_extra_us=9_500_000),
     rb"ioredis|jedis|rueidis|valkey[ (]": _NEVER_RESENDS,
     rb"iovalkey": ClientLibrary(may_resend=False),
     rb"node-redis": _NEVER_RESENDS._replace(times_sending=True),

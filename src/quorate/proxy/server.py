@@ -238,6 +238,7 @@ class _ProxyServer:
         await self._give_up()
         has_doubts = proxy.has_doubts
         proxy.close()
+        log_outages(self._cluster.outages)
         await asyncio.sleep(_STOP_CHECK_S)  # the links end their sessions
         return not has_doubts
 

@@ -42,6 +42,7 @@ class OutageWatch:
         lost_elements: the number of abandoned pops that may have lost their elements.
         count: the number of outages that were reported.
         served_at: when a node last answered; 0 if none has.
+        troubled_at: when a call last failed or waited.
         needs_proof: whether to ignore replies that need no majority, such as `PONG`. Telling them
             apart costs time, so it is done only on demand.
     """
@@ -57,20 +58,20 @@ class OutageWatch:
         self.needs_proof = False
         self._warned_at: int | None = None
         self._began_at: int | None = None  # when the outage started; None until it is reported
-        self._troubled_at = 0  # when a call last failed or waited
+        self.troubled_at = 0
         self._is_explained = False  # whether a warning has given the causes of this outage
 
     def lasted_us(self, now: int) -> int:
         """How long calls have failed or waited; 0 outside an outage, or if none is trying."""
-        is_idle = now - self._troubled_at > MIN_WAIT_US
-        return 0 if self._began_at is None or is_idle else self._troubled_at - self._began_at
+        is_idle = now - self.troubled_at > MIN_WAIT_US
+        return 0 if self._began_at is None or is_idle else self.troubled_at - self._began_at
 
     def ask_for_proof(self) -> None:
         self.needs_proof = True
 
     def note_stall(self, since: int, now: int) -> None:
         """Reports an outage whose causes are not known yet. The proxy reports even short ones."""
-        self._troubled_at = now
+        self.troubled_at = now
         if self._began_at is None:
             self._begin(since)
             self.notices.append("no Quorate node answers, so commands are waiting")
@@ -83,7 +84,7 @@ class OutageWatch:
 
     def note_failure(self, address: str, failure: object, now: int) -> None:
         self._failures[address] = now, str(failure)
-        self._troubled_at = now
+        self.troubled_at = now
 
     def note_lost_element(self, cause: object) -> None:
         self.lost_elements += 1
@@ -120,8 +121,8 @@ class OutageWatch:
         self.served_at, self.needs_proof = now, False
         if (began_at := self._began_at) is not None:
             self._began_at, self._is_explained, self._failures = None, False, {}
-            if now - self._troubled_at > MAX_WAIT_US:  # no call has tried meanwhile
-                duration = f"at least {_seconds(self._troubled_at - began_at)}"
+            if now - self.troubled_at > MAX_WAIT_US:  # no call has tried meanwhile
+                duration = f"at least {_seconds(self.troubled_at - began_at)}"
             else:
                 duration = _seconds(now - began_at)
             self.notices.append(f"a Quorate node serves again, after {duration}")

@@ -56,7 +56,7 @@ def query(client: ProxyClient, command: Words) -> Exchange[RawReply]:
     if deadline is not None and deadline <= now and deadline != client.handshake_deadline():
         return (yield from query(client, command))  # the reply was forgotten meanwhile
     if request.is_write and request.may_be_executed:
-        client.pipeline.reject()
+        client.pipeline.reject_for_outage()
         raise OutcomeUnknownError(str(result))
     raise result
 

@@ -31,9 +31,14 @@ def execute_blocking(client: ProxyClient, words: Words) -> Exchange[bytes]:
     command = blocking_command(words)
     assert command is not None
     try:
-        return (yield from _BlockedCall(client, command).execute())
+        reply = yield from _BlockedCall(client, command).execute()
     except UnblockedError as unblocked:
         return unblocked.reply
+    if client.links.sender.pops and reply != encode_null_array(client.protocol):
+        now = client.now()
+        if (until := client.pipeline.safe_time_for(command, now)) > now:
+            yield Pause(until)  # if the client leaves meanwhile, its take is put back
+    return reply
 
 
 class _BlockedCall:

@@ -19,7 +19,8 @@ from functools import partial
 from typing import Final
 
 from quorate.client.core.engine.route import Profile, Route
-from quorate.client.core.pipelines.requests import FREELY, LinkRequest, Repeat, Words
+from quorate.client.core.errors import AuthenticationError, ClerkError
+from quorate.client.core.pipelines.requests import FREELY, IN_SESSION, LinkRequest, Repeat, Words
 from quorate.client.core.pipelines.subscriber import MAX_UNREAD_BYTES
 from quorate.node.calls.replies import UNKNOWN
 from quorate.node.definitions.parser import Parser
@@ -40,7 +41,14 @@ from quorate.proxy.core.invalidations import ClientInvalidations
 from quorate.proxy.core.jobs.libraries import JobLibraries
 from quorate.proxy.core.jobs.rules import WAIT
 from quorate.proxy.core.journal import Journal, JournalDirectory
-from quorate.proxy.core.links import LARGE_BYTES, ProxyHost, ProxyLinks, ReplyMeter
+from quorate.proxy.core.late_messages import Backlog, LateMessages
+from quorate.proxy.core.links import (
+    LARGE_BYTES,
+    ProxyHost,
+    ProxyLinks,
+    ReplyMeter,
+    describe_refusal,
+)
 from quorate.proxy.core.login_attempts import LoginAttempts
 from quorate.proxy.core.output import ClientOutput, ClientSocket
 from quorate.proxy.core.pinned import Pin, PushedInvalidation
@@ -64,6 +72,10 @@ MAX_CLOSING_US = 2_000_000
 BACKLOG_CLOSING_US = 8_000_000
 """This much later, a long backlog is rejected, because reading its errors takes seconds."""
 KEEPALIVE_US = 1_000_000
+REJECTED_LOGIN = (
+    "the nodes no longer accept its login, which the proxy repeats on each new connection to a "
+    "node. Keep an old password until all clients have the new one"
+)
 
 
 class ProxyClients:
@@ -98,6 +110,7 @@ class ProxyClients:
         self.parser = Parser(COMMAND_TABLE, HIGHEST_LIMITS)  # each node enforces its own
         self.parser.set_level(max(each.level for each in COMMAND_TABLE.commands.values()))
         self.resends = ExpectedResends(host, self.links, self.jobs)
+        self.late_messages = LateMessages(host, self.links, settings.max_buffer_bytes // 8)
         self.login_attempts = LoginAttempts()
         self.by_id: dict[int, ProxyClient] = {}
         """A client stays here until its connection is closed and its commands have ended."""
@@ -232,6 +245,8 @@ class ProxyClient:
             output=self.output,
         )
         self._invalidations: ClientInvalidations | None = None  # most clients never need it
+        self.backlog: Backlog | None = None
+        """Set once a write has failed, for the messages that must follow it."""
 
     def _enter(self, phase: Phase) -> None:
         assert phase.value > self.phase.value, f"{self.phase} cannot lead to {phase}"
@@ -597,8 +612,27 @@ class ProxyClient:
         return call
 
     def note_unanswered(self, call: LinkCall) -> None:
-        if (call.request.has_pops or call.request.is_put_back) and not isinstance(call.link, Pin):
-            self.shared.undelivered.resolve(call.link, call.request)
+        link, request = call.link, call.request
+        if isinstance(link, Pin) or request.repeat is not IN_SESSION:
+            return
+        if request.has_pops or request.is_put_back:
+            self.shared.undelivered.resolve(link, request)
+        note = partial(self.shared.late_messages.note_unanswered, self._own_backlog(), request)
+        if self.phase is _ENDED:
+            link.post(lambda _core, _now: note())  # the link has yet to abandon the request
+        else:
+            note()
+
+    def defer_message(self, message: Words) -> bool:
+        """Publishes a message after the outage, if there is room for it."""
+        is_taken = self.shared.late_messages.add(self._own_backlog(), message, self.profile)
+        if is_taken:
+            self.pipeline.note_write()
+        return is_taken
+
+    def _own_backlog(self) -> Backlog:
+        self.backlog = self.backlog or Backlog()
+        return self.backlog
 
     def _put_back(self, pops: list[LinkRequest]) -> None:
         for request in pops:
@@ -622,12 +656,16 @@ class ProxyClient:
             self.output.flush()
             self._limit_buffers()
 
-    def note_lost_pin(self) -> None:
+    def note_lost_pin(self, denial: ClerkError | None) -> None:
         """Closes the client: no other signal for missed messages works with all libraries."""
         pin = self.links.pin
         assert pin is not None
         self.shared.note_tracking(self)
-        self.note_closing("node", "its node has failed or is slow, so it may have missed messages")
+        if isinstance(denial, AuthenticationError):
+            self.note_closing("login", REJECTED_LOGIN)
+        else:
+            cause = "its node has failed or is slow" if denial is None else describe_refusal(denial)
+            self.note_closing("node", f"{cause}, so it may have missed messages")
         self.invalidations.note_lost_pin()
         self.output.flush()
         self.close_when_answered()

@@ -36,7 +36,7 @@ from quorate.proxy.core.handshakes import (
 from quorate.proxy.core.pipeline import Rejection
 from quorate.proxy.core.rejections import fail_command, fail_run, reject_discarded, reject_waiting
 from quorate.proxy.core.sentinel import sentinel
-from quorate.proxy.core.writes import send_write, wait_for_takes
+from quorate.proxy.core.writes import reject_resend_early, send_write, wait_for_takes
 from quorate.wire.resp_reply import OK, encode_bulk, encode_error
 
 _OUT_OF_TIME_WARNING = (
@@ -64,6 +64,8 @@ def execute_next(client: ProxyClient) -> Exchange[list[bytes]]:
     name = client.note_command(first)
     if pipeline.may_be_incomplete and not is_in_transaction:
         yield from pipeline.wait_for_rest(shared.host)
+    if shared.resends.pipeline_count and not is_in_transaction:
+        yield from reject_resend_early(client, handling)
     if (
         handling is _ALONE
         or is_in_transaction
@@ -168,6 +170,8 @@ def _check_time(client: ProxyClient, handling: Handling) -> Rejection | None:
     if pipeline.is_timed_as_whole and not pipeline.is_rejected:
         is_write = handling in {_WRITE, _BLOCKING}
         if pipeline.is_out_of_time(client.now(), is_write=is_write):
+            if client.shared.links.route.cluster.outages.troubled_at >= pipeline.began_at:
+                pipeline.reject_for_outage()
             pipeline.reject()
             client.shared.warn_once(_OUT_OF_TIME_WARNING)
     return pipeline.rejection

@@ -94,14 +94,10 @@ class ClientInput:
             self._parsed_bytes = size if self.waiting else 0
         return self.waiting > 0
 
-    def parse_ahead(self, most_commands: int) -> bool:
+    def parse_ahead(self, most_commands: int, most_bytes: int = CHUNK_BYTES) -> bool:
         """Adds later commands to a short series of parsed ones. Returns whether it found any."""
         before = len(self._commands)
-        if (
-            self.discarded is not None
-            or before >= most_commands
-            or self._parsed_bytes > CHUNK_BYTES
-        ):
+        if self.discarded is not None or before >= most_commands or self._parsed_bytes > most_bytes:
             return False
         while self.unparsed_bytes and len(self._commands) == before:
             self.arrived_at, data = self._chunks.popleft()

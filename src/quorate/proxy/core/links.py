@@ -9,15 +9,23 @@ import random
 from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from quorate.client.core.engine.cluster_pin import HOW_TO_SWITCH
-from quorate.client.core.engine.interface import Arguments, Core, CoreDriver
+from quorate.client.core.engine.interface import Arguments, Core, CoreDriver, DriverCall
 from quorate.client.core.engine.route import Profile, Route
-from quorate.client.core.errors import AuthenticationError, ClerkError, TlsError, WrongClusterError
+from quorate.client.core.errors import (
+    AuthenticationError,
+    ClerkError,
+    Meaning,
+    TlsError,
+    WrongClusterError,
+    meaning_of,
+)
 from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.replies import RawParser, RawReply
 from quorate.client.core.pipelines.requests import LinkRequest
+from quorate.protocol.replies import ErrorReply
 
 MAX_POOLED_LINKS = 128
 MAX_BATCHES = 2
@@ -28,6 +36,8 @@ A higher limit would produce smaller batches, which cost the nodes more.
 LARGE_BYTES: Final = 16 * 1024
 MAX_MOVES: Final = 64
 """How many subscribers may look for a new node at the same time."""
+_RETRY_US = 250_000
+_TRANSIENT = {Meaning.TRY_ELSEWHERE, Meaning.TRY_LATER, Meaning.UNKNOWN}
 
 
 # ---------------------------------------------------------------------- the size of replies
@@ -148,6 +158,18 @@ class ProxyLinks:
     def new_link(self, profile: Profile, meter: ReplyMeter | None = None) -> DrivenLink:
         new_core = partial(CommandLink, self.route._replace(profile=profile), self.rng, MAX_BATCHES)
         return self._host.drive(new_core, meter or self._shared_meter)
+
+    def send_until_answered(self, request: LinkRequest, then: Callable[[Any], None]) -> None:
+        """Sends a request of the proxy's own, and retries a command on sessions in an outage."""
+
+        def ended(result: Any) -> None:  # noqa: ANN401 - replies or an exception
+            value = None if isinstance(result, Exception) or request.is_write else result[0].value
+            if isinstance(value, ErrorReply) and meaning_of(value.code) in _TRANSIENT:
+                self._host.call_later(_RETRY_US, partial(self.send_until_answered, request, then))
+            else:
+                then(result)
+
+        self.for_data.get(request.profile).submit(DriverCall(request, None, ended))
 
 
 class MoveQueue:

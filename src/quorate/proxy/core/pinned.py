@@ -32,7 +32,7 @@ from quorate.client.core.engine.connections import Unanswered
 from quorate.client.core.engine.interface import ClerkReady, DriverCall
 from quorate.client.core.engine.route import Route
 from quorate.client.core.engine.routed import RoutedCore
-from quorate.client.core.errors import OutcomeUnknownError, is_busy, is_error
+from quorate.client.core.errors import ClerkError, OutcomeUnknownError, is_busy, is_error
 from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import LinkRequest, Words
@@ -92,6 +92,8 @@ class PinnedLink(RoutedCore):
         self.unread: deque[bytes | PushedInvalidation | LinkRequest] = deque()
         """Pushes, and requests that have all their replies."""
         self.has_ended = False
+        self.denial: ClerkError | None = None
+        """Set if the link has ended because the nodes reject it."""
         self.id = 0
         """The node's id for the connection; 0 until the node has reported it."""
         self.subscriptions = Subscriptions(self._connections)
@@ -298,7 +300,9 @@ class PinnedLink(RoutedCore):
         if not self._is_plain_subscriber:
             connections.stay()
         self._lost(connections.advance(self._now, has_work=self._is_searching))
-        if self.has_ended or connections.take_denial(self._now) is not None:
+        if not self.has_ended:
+            self.denial = connections.take_denial(self._now)
+        if self.has_ended or self.denial is not None:
             self.close(self._now)
         if self._number is None:  # no earlier delay counts against the next node
             self._forgiven_at, self._awaited_since = 0, self._now
@@ -437,7 +441,7 @@ class PinOwner(Protocol):
     def send_pushes(self) -> None:
         """Called after each turn of the link's driver."""
 
-    def note_lost_pin(self) -> None:
+    def note_lost_pin(self, denial: ClerkError | None) -> None:
         """Called once if the link ends, before its request fails."""
 
 
@@ -553,12 +557,16 @@ class Pin:
                 self._owner.take_push(item)
         if self.state is PinState.LIVE and self.core.has_ended:
             self.state = PinState.LOST
-            self._owner.note_lost_pin()
+            self._owner.note_lost_pin(self.core.denial)
         elif self.state is PinState.LIVE:
             self._owner.send_pushes()
         if self.state is PinState.LOST and self._call is not None:
-            is_write = self._call.request.is_write
-            self._answer(OutcomeUnknownError("its node has failed") if is_write else PinLostError())
+            if self._call.request.is_write:
+                self._answer(OutcomeUnknownError("its node has failed"))
+            elif (denial := self.core.denial) is not None:
+                self._answer(NoRouteError(str(denial), denial))
+            else:
+                self._answer(PinLostError())
 
     def _answer(self, result: object) -> None:
         call, self._call = self._call, None

@@ -43,6 +43,11 @@ LAST_START_US = 250_000
 """A long pipeline starts no request this close to its deadline, where it would get `UNKNOWN`."""
 EMPTY_REPLY_US = 200_000
 """A blocking command needs this long after its own timeout to report that it has found nothing."""
+TIMEOUT_SPREAD_US = 3_000_000
+"""A client that times out has disconnected this long after the proxy's timeout.
+
+`DEFAULT_TIMEOUT_US` also stands for libraries that wait 5 s, and a busy client is later still.
+"""
 MAX_RETURNED_JOBS = 100
 """A rejected pipeline still executes this many writes that return jobs: one for each queue."""
 
@@ -104,6 +109,10 @@ class Pipeline:
         """Whether a command on data has arrived before the handshake was answered."""
         self.rejection: Rejection | None = None
         """Set if all remaining commands fail without being sent, unless they return a job."""
+        self.defers_messages = False
+        """Whether an outage has caused the rejection, so that messages are published later."""
+        self.is_examined = False
+        """Whether its first read has looked for a resend among the commands behind it."""
         self._returned_jobs = 0
         self._early_checks: EarlyChecks | None = None
         self._received_bytes = 0  # counted only for a library that times whole pipelines
@@ -184,10 +193,14 @@ class Pipeline:
         if self.rejection is None:
             self.rejection = rejection or (OUT_OF_TIME if self.is_timed_as_whole else OUTAGE)
 
-    def reject_even_jobs(self) -> None:
-        """Like `reject`, but no later write is executed, even if it returns a job."""
+    def reject_for_outage(self) -> None:
+        self.defers_messages |= self.rejection is None
         self.reject()
-        self._returned_jobs = MAX_RETURNED_JOBS
+
+    def reject_even_jobs(self) -> None:
+        """Like `reject`, but no later write is executed, not even a returned job or a message."""
+        self.reject()
+        self._returned_jobs, self.defers_messages = MAX_RETURNED_JOBS, False
 
     def keep_early_checks(self, checks: EarlyChecks) -> None:
         self._early_checks = checks
@@ -276,6 +289,27 @@ class Pipeline:
         if self._habits.policy is OutagePolicy.FAIL_EVEN_IF_BLOCKING:
             return deadline + own_timeout_us
         return None
+
+    def safe_time_for(self, take: BlockingCommand, now: int) -> int:
+        """Returns when to send the reply to a blocking take, which is usually now.
+
+        After an outage, a short take may end just as its client times out and disconnects. The
+        proxy could not tell whether that client has read the element. So the reply waits until the
+        client has either left, or proved that it waits longer.
+        """
+        library, own_us = self._habits.library, take.timeout_us
+        waited_us = now - self.waiting_since
+        if not own_us or waited_us <= own_us + EMPTY_REPLY_US or self.has_written:
+            return now
+        if library is UNNAMED or library.listens_us or self._habits.is_worker:
+            return now
+        usual_us = library.timeout_us
+        if library.blocking_extra_us:
+            usual_us = own_us + library.blocking_extra_us
+        for timeout_us in sorted([usual_us, self._fixed_timeout_us or 0]):
+            if own_us < timeout_us <= waited_us:
+                waited_us = max(waited_us, timeout_us + TIMEOUT_SPREAD_US)
+        return self.waiting_since + waited_us
 
     def is_out_of_time(self, now: int, *, is_write: bool) -> bool:
         """Whether a pipeline that is timed as a whole must not start another request."""

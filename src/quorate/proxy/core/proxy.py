@@ -64,8 +64,9 @@ class RedisProxy:
 
     @property
     def is_idle(self) -> bool:
-        """Whether the proxy has no clients, and no undelivered elements to recover."""
-        return not self._clients.by_id and self._clients.undelivered.is_idle
+        """Whether the proxy has no clients, and no elements to recover or messages to publish."""
+        clients = self._clients
+        return not (clients.by_id or clients.late_messages.waiting) and clients.undelivered.is_idle
 
     @property
     def has_clients(self) -> bool:
@@ -78,13 +79,14 @@ class RedisProxy:
 
     @property
     def has_doubts(self) -> bool:
-        """Whether a write is in flight or was abandoned in doubt, or an element is unrecovered."""
+        """Whether a write is in flight or in doubt, or an element or a message is still waiting."""
         clients = self._clients
         requests = [client.execution.request for client in clients.by_id.values()]
         return (
             any(request is not None and request.is_write for request in requests)
             or self._unknown_before_giving_up not in {None, clients.counters.errors["UNKNOWN"]}
             or not clients.undelivered.is_idle
+            or clients.late_messages.waiting > 0
         )
 
     def drain(self) -> None:
@@ -113,6 +115,7 @@ class RedisProxy:
         self._clients.waiters.close()
         self._clients.recovery.stop()
         self._clients.undelivered.close()
+        self._clients.late_messages.close()
 
     def check_cluster(self, report: Callable[[str], object]) -> None:
         """Tries a read and reports why it failed, or "" if it succeeded or only needs a login."""
@@ -192,6 +195,16 @@ class RedisProxy:
                 "lost_elements_total",
                 "Pops whose elements reached no client and could not be put back.",
                 outages.lost_elements,
+            ),
+            (
+                "late_messages",
+                "Messages that are published when the outage ends.",
+                clients.late_messages.waiting,
+            ),
+            (
+                "lost_messages_total",
+                "Messages that an outage has held up, and that may never have been published.",
+                clients.late_messages.lost,
             ),
             (
                 "recovered_takes_total",

@@ -18,9 +18,8 @@ from collections.abc import Generator
 from functools import partial
 from typing import Any
 
-from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.engine.route import Profile
-from quorate.client.core.errors import AuthenticationError, Meaning, meaning_of
+from quorate.client.core.errors import AuthenticationError
 from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawParser, elements_of
 from quorate.client.core.pipelines.requests import FREELY, IN_SESSION, LinkRequest, Words
@@ -35,8 +34,6 @@ MAX_AGE_US = 30 * 60 * 1_000_000
 """An older record is given up, because its application has probably dealt with the loss."""
 _FENCE = [b"LLEN", b"quorate:fence"]
 """A node that rejects this command still uses up its sequence number."""
-_RETRY_US = 250_000
-_TRANSIENT = {Meaning.TRY_ELSEWHERE, Meaning.TRY_LATER, Meaning.UNKNOWN}
 
 _Steps = Generator[LinkRequest, Any]
 
@@ -115,17 +112,7 @@ class Recovery:
             request = steps.send(result)
         except StopIteration:
             return
-        self._submit(steps, request)
-
-    def _submit(self, steps: _Steps, request: LinkRequest) -> None:
-        def ended(result: Any) -> None:  # noqa: ANN401 - replies or an exception
-            value = None if isinstance(result, Exception) else result[0].value
-            if isinstance(value, ErrorReply) and meaning_of(value.code) in _TRANSIENT:
-                self._host.call_later(_RETRY_US, partial(self._submit, steps, request))
-            else:
-                self._advance(steps, result)
-
-        self._links.for_data.get(request.profile).submit(DriverCall(request, None, ended))
+        self._links.send_until_answered(request, partial(self._advance, steps))
 
     def _recover(self, login: Profile, records: list[Record]) -> _Steps:
         """If a request fails, as after a change of the password, the records wait again."""

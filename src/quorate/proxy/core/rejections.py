@@ -4,6 +4,7 @@ from typing import Final
 
 from quorate.client.core.errors import (
     AuthenticationError,
+    ClerkError,
     NoPermissionError,
     OutcomeUnknownError,
     TlsError,
@@ -18,10 +19,11 @@ from quorate.node.calls.replies import (
     UNKNOWN,
     WRITE_OVERLOADED,
 )
-from quorate.proxy.core.client import Phase, ProxyClient
+from quorate.proxy.core.client import REJECTED_LOGIN, Phase, ProxyClient
 from quorate.proxy.core.discarding import DiscardedCommands
 from quorate.proxy.core.execution import DisconnectError, Exchange, Pause
 from quorate.proxy.core.jobs.rules import OutagePolicy
+from quorate.proxy.core.late_messages import is_message
 from quorate.proxy.core.links import describe_refusal
 from quorate.proxy.core.pipeline import OUT_OF_MEMORY, OUTAGE, Rejection
 from quorate.wire.resp_reply import encode_error
@@ -58,6 +60,10 @@ def fail_run(
     error = _error_for(client, failure, is_write=is_write)
     for_read = _FOR_READ.get(error, error)
     replies = [error if handling_of(each) is _WRITE else for_read for each in commands]
+    if error == NOT_EXECUTED and client.pipeline.defers_messages:
+        for position, command in enumerate(commands):
+            if is_message(command) and client.defer_message(command):
+                replies[position] = UNKNOWN
     for reply in replies:
         client.shared.counters.count_error(reply, _reason_for(client, failure))
     return replies
@@ -70,38 +76,48 @@ def _reason_for(client: ProxyClient, failure: Exception) -> str:
 
 
 def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool) -> bytes:
-    shared, pipeline, profile = client.shared, client.pipeline, client.profile
     refusal = failure.refusal if isinstance(failure, NoRouteError) else None
     if is_in_doubt := client.links.has_written or isinstance(failure, OutcomeUnknownError):
-        pipeline.note_write()
-    reply = NOT_EXECUTED if is_write else READ_UNAVAILABLE
+        client.pipeline.note_write()
     if refusal is None:
-        wants_disconnect = client.habits.policy is OutagePolicy.DISCONNECT
-        is_closing = client.phase is Phase.CLOSING and not pipeline.has_early_data
-        if (wants_disconnect or is_closing) and not pipeline.has_written:
-            raise DisconnectError  # clients reconnect, but many exit on an unknown error
-        if type(failure) in {NoRouteError, OverloadedError}:
-            pipeline.reject(_OVERLOAD if type(failure) is OverloadedError else None)
-        if pipeline.rejection is _OVERLOAD:
-            reply = WRITE_OVERLOADED if is_write else READ_OVERLOADED
+        reply = _error_without_node(client, failure, is_write=is_write)
     else:
-        shared.links.for_data.drop(profile)  # a new link retries without backoff
-        if refusal.reply is None or isinstance(refusal, TlsError):
-            shared.host.warn(problem := describe_refusal(refusal))
-            code = "NOTEXECUTED" if is_write else "UNAVAILABLE"
-            reply = encode_error(code if refusal.reply is None else refusal.reply.code, problem)
-        else:
-            reply = encode_error(refusal.reply.code, refusal.reply.text)
+        reply = _error_for_refusal(client, refusal, is_write=is_write)
     if isinstance(refusal, AuthenticationError):
-        shared.checks.forget(profile.login)
-        if profile.login:
-            client.note_closing("login", "the nodes no longer accept its login")
+        client.shared.checks.forget(client.profile.login)
+        if client.profile.login:
+            if client.phase is Phase.OPEN:  # else the loss of its pinned link has reported it
+                client.note_closing("login", REJECTED_LOGIN)
             client.close_after_reply()
     elif client.phase is Phase.LEFT:
         client.close_after_reply()
     elif not isinstance(refusal, NoPermissionError | None):
         client.reject_and_close()  # this may have been its `SELECT` or `MULTI`
     return UNKNOWN if is_in_doubt else reply
+
+
+def _error_without_node(client: ProxyClient, failure: Exception, *, is_write: bool) -> bytes:
+    pipeline = client.pipeline
+    wants_disconnect = client.habits.policy is OutagePolicy.DISCONNECT
+    is_closing = client.phase is Phase.CLOSING and not pipeline.has_early_data
+    if (wants_disconnect or is_closing) and not pipeline.has_written:
+        raise DisconnectError  # clients reconnect, but many exit on an unknown error
+    if type(failure) is NoRouteError:
+        pipeline.reject_for_outage()
+    elif type(failure) is OverloadedError:
+        pipeline.reject(_OVERLOAD)
+    if pipeline.rejection is _OVERLOAD:
+        return WRITE_OVERLOADED if is_write else READ_OVERLOADED
+    return NOT_EXECUTED if is_write else READ_UNAVAILABLE
+
+
+def _error_for_refusal(client: ProxyClient, refusal: ClerkError, *, is_write: bool) -> bytes:
+    client.shared.links.for_data.drop(client.profile)  # a new link retries without backoff
+    if refusal.reply is not None and not isinstance(refusal, TlsError):
+        return encode_error(refusal.reply.code, refusal.reply.text)
+    client.shared.host.warn(problem := describe_refusal(refusal))
+    code = "NOTEXECUTED" if is_write else "UNAVAILABLE"
+    return encode_error(code if refusal.reply is None else refusal.reply.code, problem)
 
 
 # ---------------------------------------------------------------------- the rest of a pipeline
@@ -112,14 +128,21 @@ def reject_waiting(client: ProxyClient, rejection: Rejection) -> list[bytes]:
     source, counters = client.input, client.shared.counters
     for_write, for_read, reason = rejection
     replies: list[bytes] = []
+    defers_messages, deferred = client.pipeline.defers_messages, 0
     while source.waiting and (handling := handling_of(source.first)) is not _ALONE:
-        name = source.take()[0]
-        is_write = handling is _WRITE or (handling is _BLOCKING and name.upper() != b"XREAD")
-        replies.append(for_write if is_write else for_read)
+        command = source.take()
+        if defers_messages and is_message(command) and client.defer_message(command):
+            replies.append(UNKNOWN)
+            deferred += 1
+        elif handling is _WRITE or (handling is _BLOCKING and command[0].upper() != b"XREAD"):
+            replies.append(for_write)
+        else:
+            replies.append(for_read)
         if client.context.is_muted:
             break
+    counters.count_error(UNKNOWN, reason, deferred)
     counters.count_error(for_write, reason, writes := replies.count(for_write))
-    counters.count_error(for_read, reason, len(replies) - writes)
+    counters.count_error(for_read, reason, len(replies) - writes - deferred)
     return replies
 
 

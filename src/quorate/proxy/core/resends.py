@@ -20,10 +20,8 @@ from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.requests import LinkRequest, Repeat, Words
 from quorate.client.core.pipelines.runs import Handling, handling_of
 from quorate.protocol.client_libraries import ClientLibrary
-from quorate.proxy.core.input import ClientInput
 from quorate.proxy.core.jobs.libraries import JobLibraries
 from quorate.proxy.core.links import ProxyHost, ProxyLinks
-from quorate.proxy.core.open_transaction import OpenTransaction
 
 RESEND_WAIT_US = 10_000_000
 """How long resends are expected after the cluster is available again.
@@ -44,18 +42,12 @@ _Job = tuple[int, bytes, bytes]
 
 
 class FirstWrites:
-    """A pipeline from its first write on, as far as it had arrived when that write started."""
+    """A pipeline from its first write on, as far as it had arrived when it was looked at."""
 
-    def __init__(
-        self, profile: Profile, run: list[Words], source: ClientInput, transaction: OpenTransaction
-    ) -> None:
+    def __init__(self, profile: Profile, commands: list[Words], *, may_continue: bool) -> None:
         self.profile = profile
-        self.commands = run
-        if source.waiting or transaction.commands:
-            # A transaction that is incomplete or did not fit into the run has left the input.
-            queued = [] if run is transaction.commands else transaction.commands
-            self.commands = run + queued + source.peek(MAX_COMPARED_COMMANDS)
-        self._may_continue = not source.is_between_commands
+        self.commands = commands
+        self._may_continue = may_continue
 
     def hashes(self) -> list[int]:
         """Returns a hash of each write, and then `_END` if no more can follow.
@@ -63,12 +55,17 @@ class FirstWrites:
         Other commands are left out, because a transaction's run no longer has `MULTI` and `EXEC`.
         The case of a name is ignored, because queueing a command converts its name to upper case.
         """
-        compared = islice(dropwhile(_is_no_write, self.commands), MAX_COMPARED_COMMANDS)
+        compared = from_first_write(self.commands)
         hashes = [hash((each[0].upper(), *each[1:])) for each in compared if not _is_no_write(each)]
         commands = self.commands[:MAX_COMPARED_COMMANDS]
         size = sum(len(word) + _FRAMING_BYTES for each in commands for word in each)
         is_long = len(commands) == MAX_COMPARED_COMMANDS or size >= _ONE_PIECE_BYTES
         return hashes if self._may_continue or is_long or not hashes else [*hashes, _END]
+
+
+def from_first_write(commands: list[Words]) -> list[Words]:
+    """Returns the commands that identify a pipeline."""
+    return list(islice(dropwhile(_is_no_write, commands), MAX_COMPARED_COMMANDS))
 
 
 def _is_no_write(command: Words) -> bool:
@@ -165,7 +162,7 @@ class ExpectedResends:
             if (resent := self._jobs.resent_job(command)) is not None:
                 key = command[1]
                 jobs[profile.database, key, resent.id] = resent.resends
-            elif not (jobs and _tidies(command, key)):
+            elif not (jobs and (_tidies(command, key) or self._jobs.wakes_workers(command))):
                 return {}
         return jobs
 

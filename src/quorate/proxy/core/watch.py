@@ -9,7 +9,7 @@ CHECK_PERIOD_US = 250_000
 STALL_US = 400_000
 """It is an outage if a command has waited this long, and no node has served anything."""
 SUMMARY_PERIOD_US = 10_000_000
-"""The least time between two lines about rejected commands."""
+"""The least time between two lines about rejected commands, or about lost messages."""
 
 
 def oldest_wait_us(clients: ProxyClients) -> int:
@@ -29,7 +29,7 @@ class ProxyWatch:
     def __init__(self, clients: ProxyClients) -> None:
         self._clients = clients
         self._outages = clients.links.route.cluster.outages
-        self._checked_at = self._next_summary_at = clients.host.now()
+        self._checked_at = self._next_summary_at = self._next_losses_at = clients.host.now()
         self._timeouts = 0
         self._logged = dict(clients.counters.rejections)
 
@@ -43,6 +43,8 @@ class ProxyWatch:
                 self._outages.note_stall(min(since, self._checked_at), now)
         self._outages.ask_for_proof()
         self._checked_at, self._timeouts = now, rejections["outage"]
+        if now >= self._next_losses_at and self._clients.late_messages.report_losses():
+            self._next_losses_at = now + SUMMARY_PERIOD_US
         if now >= self._next_summary_at and rejections != self._logged:
             new = {reason: count - self._logged[reason] for reason, count in rejections.items()}
             counts = ", ".join(f"{count} ({reason})" for reason, count in new.items() if count)

@@ -35,11 +35,7 @@ async def why_not_served(
     `trusts_listeners`, another program at the advertised address is assumed to forward it.
     """
     targets = [each for each in await resolved([advertised]) if is_own(each)]
-    taken_by = [
-        each
-        for each, listened in ports.items()
-        if any(_covers(one, target) for one in await resolved(listened) for target in targets)
-    ]
+    taken_by = [each for each, listened in ports.items() if await reaches(advertised, listened)]
     is_held = not taken_by and errno.EADDRINUSE in map(_bind_error, targets)
     if kind in taken_by or (is_held and trusts_listeners) or not targets:
         return ""
@@ -49,6 +45,15 @@ async def why_not_served(
         f"this process advertises the {kind} address {advertised}, which {found}. Its {kind} port "
         f"is {', '.join(ports[kind])}: correct one of them, unless that address is forwarded"
     )
+
+
+async def reaches(address: str, listened: Sequence[str]) -> bool:
+    """Whether a connection to an address would arrive at one of this machine's listen addresses."""
+    port = parse_address(address).port
+    if not (listened := [each for each in listened if parse_address(each).port == port]):
+        return False  # without a DNS lookup
+    targets = [each for each in await resolved([address]) if is_own(each)]
+    return any(_covers(one, target) for one in await resolved(listened) for target in targets)
 
 
 def is_own(address: str) -> bool:

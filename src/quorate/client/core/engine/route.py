@@ -45,12 +45,20 @@ class BatchSession(msgspec.Struct):
         token: a random number, needed because a cluster that is bootstrapped again reuses the ids.
         used_at: when the session's last batch started, in microseconds.
         next_seq: the sequence number for the next command.
+        is_lent: whether a batch is using the session.
+        has_doubt: whether a write that its caller has stopped waiting for may still be executed.
     """
 
     id: bytes
     token: bytes
     used_at: int
     next_seq: int = 1
+    is_lent: bool = False
+    has_doubt: bool = False
+
+    def retire(self) -> None:
+        """Keeps batches from borrowing the session."""
+        self.used_at -= MAX_IDLE_US + 1
 
 
 class IdleSessions(deque[BatchSession]):

@@ -8,9 +8,9 @@ Three rules build on that:
    its session, sequence numbers and commands, even if some of its callers stop waiting.
 2. Only a batch that is not in doubt may be split up or moved to another session. `stages.MOVES`
    enforces this rule.
-3. A batch in doubt is dropped only if no caller is waiting and it contains no pop (see
-   `core.pops`). The next batch in the same session has higher sequence numbers. That *fences* the
-   dropped batch, which can no longer be executed afterwards.
+3. A batch in doubt is dropped only if no caller is waiting, and it contains no pop (see
+   `core.pops`) and no command that `needs_outcome`. The next batch in the same session has higher
+   sequence numbers. That *fences* the dropped batch, which can no longer be executed afterwards.
 
 For example, a node dies before it replies to an `INCR`. The batch is then in doubt (`lost`), and
 goes unchanged to the next node (`send`). The caller gets the reply of the only execution
@@ -149,7 +149,7 @@ class LinkBatches:
                 if not requests:
                     lender.append(session)
                     continue
-                session.used_at = now
+                session.used_at, session.is_lent = now, True
                 batch = MergedBatch(requests, work, queue, session, lender)
                 batch.move_to(LinkStage.BATCHED)
                 batch.take_numbers()
@@ -241,6 +241,7 @@ class LinkBatches:
             self._limit_replies(batch.requests[0], now)
             self._review(batch)
         else:
+            batch.session.has_doubt = False
             self._end_batch(batch)
         queue.window.note_answer(now, in_flight=queue.work, has_queue=bool(queue.requests))
 
@@ -318,9 +319,14 @@ class LinkBatches:
                 self._cluster.outages.note_lost_element(error)
 
     def leave(self, request: LinkRequest, error: Exception | None, now: int) -> None:
-        """Ends a write's call. A put-back, or a pop that may be executed, is still resolved."""
+        """Ends a write's call. A put-back, or a write that rule 3 keeps, is still resolved."""
         self._calls.end(request, now, error)
-        if request.is_put_back or (request.has_pops and request.stage >= LinkStage.SENT):
+        is_needed = False
+        if request.stage >= LinkStage.SENT:
+            request.doubtful_session = session = self._batch_of(request).session
+            session.has_doubt, selects = True, request.needs_outcome
+            is_needed = request.has_pops or bool(selects and any(map(selects, request.commands)))
+        if request.is_put_back or is_needed:
             self._calls.background[request] = None
         else:
             self._withdraw(request)
@@ -333,14 +339,18 @@ class LinkBatches:
             self.leave(request, error, now)
         if request in self._calls.background:
             del self._calls.background[request]
-            self._cluster.outages.note_lost_element(error)
+            if request.has_pops or request.is_put_back:
+                self._cluster.outages.note_lost_element(error)
             self._withdraw(request)
 
     def _withdraw(self, request: LinkRequest) -> None:
         if request.stage < LinkStage.BATCHED:
             self._queues.drop(request)
         else:
-            self._review(next(batch for batch in self._batches if request in batch.requests))
+            self._review(self._batch_of(request))
+
+    def _batch_of(self, request: LinkRequest) -> MergedBatch:
+        return next(batch for batch in self._batches if request in batch.requests)
 
     def put_back(self, pop: LinkRequest, replies: list[Any], now: int) -> None:
         if pop.has_pops:
@@ -413,4 +423,5 @@ class LinkBatches:
     def _end_batch(self, batch: MergedBatch) -> None:
         self._batches.remove(batch)
         batch.queue.count(batches=-1, work=-batch.work)
+        batch.session.is_lent = False
         batch.lender.append(batch.session)

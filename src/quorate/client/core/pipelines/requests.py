@@ -113,6 +113,8 @@ class LinkRequest:
         """Selects the commands whose replies are needed to recover what they have taken. If a write
         with `reply_room` is abandoned, the link may drop all other replies.
         """
+        self.needs_outcome: Callable[[Words], bool] | None = None
+        """Selects the commands whose outcome the link must learn even without a caller."""
         self.records: dict[int, TakeRecord] | None = None
         """The records of its pops or its put-back, by position in `commands`."""
 
@@ -121,6 +123,8 @@ class LinkRequest:
         self.ticket: Ticket | None = None
         """Identifies the call; None if no caller is waiting."""
         self.deadline: int | None = None
+        self.doubtful_session: BatchSession | None = None
+        """Its session, if it had been sent when its call ended without replies."""
         self.replies: list[Any] = []
         self.progress_at = 0
         """When the request started, last received a reply, or ended."""
@@ -175,7 +179,7 @@ class LinkCalls:
     def __init__(self) -> None:
         self.waiting: dict[Ticket, LinkRequest] = {}
         self.background: dict[LinkRequest, None] = {}
-        """The pops and put-backs that have no caller, and that the link must still resolve."""
+        """The writes, such as pops and put-backs, that the link resolves without a caller."""
         self.deadlines = DeadlineHeap()
         self.outcomes: list[CallOutcome] = []
         self._last_ticket = 0

@@ -13,6 +13,9 @@ Two cases look the same in both, and only that one command waits:
 * **Reading a result.** A worker does this before it stores one, and records a successful task as
   failed after an error. The read waits if the task is known to run here. Other reads on a workers'
   proxy end in a disconnect, which is the only failure that `result_backend_always_retry` retries.
+
+Up to 5.7, kombu fetches a task with `BRPOP`, and then records it. Later versions do both in a
+script, and wait on a *wake list* beside each queue. The rules rely on the keys, not on the script.
 """
 
 import hashlib
@@ -20,7 +23,7 @@ import re
 from typing import Final
 
 from quorate.client.core.pipelines.requests import Words
-from quorate.protocol.client_libraries import UNNAMED
+from quorate.protocol.client_libraries import MAX_RESERVED_RESULT_BYTES, UNNAMED
 from quorate.proxy.core.jobs.rules import (
     FAIL,
     WAIT,
@@ -33,6 +36,7 @@ from quorate.proxy.core.jobs.rules import (
 )
 
 MAX_RUNNING_TASKS = 20_000
+_MAX_STATE_BYTES: Final = 2 * MAX_RESERVED_RESULT_BYTES  # with the task's ids and other fields
 _RESENDS = 3
 _MAX_KEY_BYTES: Final = 256
 
@@ -56,6 +60,7 @@ _MESSAGE: Final = b'"delivery_tag"'
 _HELLO: Final = b'"body": "eyJtZXRob2QiOiAiaGVsbG8i'
 """A worker's first broadcast starts with `{"method": "hello"`, in Base64."""
 _RESULT: Final = b"celery-task-meta-"
+_WAKE: Final = b"\x06\x16wake"
 _STATE_BYTES: Final = 64  # in each serializer's format, a result starts with its state
 
 _is_broker_key = re.compile(rb"_kombu\.binding|\x06\x16\d|^unacked$|unacked_index$").search
@@ -66,12 +71,14 @@ _is_worker_event = re.compile(rb'"routing_key": ?"(worker\.|task\.(?!sent))').se
 _task_id_in = re.compile(rb'"correlation_id": ?"([^"]{1,256})"').search
 _delivery_tag = re.compile(rb'"delivery_tag": ?"[^"]*"')
 _is_sent_by_task = re.compile(rb'"(parent_id": ?"|retries": ?[1-9])').search
+_is_chord_key = re.compile(rb"celery-taskset-meta-").search
+_result_in = re.compile(rb'"result": (.*), "traceback": ', re.DOTALL).search
 _is_broadcast = re.compile(rb"\.pidbox$|(^|[.:/])celeryev(/|$)").search
 
 
 class CeleryRules(JobRules):
     def __init__(self) -> None:
-        others = [b"BRPOP", b"GET", b"HSET", b"PING", b"PUBLISH", b"SUBSCRIBE"]
+        others = b"BLPOP BRPOP GET HSET LTRIM PEXPIRE PING PUBLISH SUBSCRIBE".split()
         super().__init__([*_WORKER_KEYS, *_BROKER_READS, *_BROKER_WRITES, *others])
         self._takes_tasks = False
         self._has_workers = False  # also if they use another broker
@@ -108,6 +115,24 @@ class CeleryRules(JobRules):
                 self._running_tasks.discard(task_id)
         elif not self._takes_tasks and _consumes_tasks(name, command):
             self._takes_tasks = self._has_workers = True
+
+    def observe_reply(self, name: bytes, command: Words, reply: bytes) -> None:
+        if _fetches_by_script(name, command) and (found := _task_id_in(reply)):
+            self._running_tasks.add(found[1])
+
+    def wakes_workers(self, name: bytes, command: Words) -> bool:
+        is_list_write = name in {b"LPUSH", b"LTRIM", b"PEXPIRE"} and len(command) > 2
+        return is_list_write and command[1].endswith(_WAKE)
+
+    def key_of_follow_up(self, commands: list[Words]) -> bytes:
+        """Only the call stack tells a chain's next task from one that a task's own code sends."""
+        for command in commands:
+            name = command[0].upper()
+            if len(command) < 3 or not (
+                _follows_task(name, command) or self.wakes_workers(name, command)
+            ):
+                return b""
+        return _key_of(commands[0][0].upper(), commands[0])
 
     def _stores_result(self, publish: Words, client: ClientTraits) -> bool:
         """A worker reads a result, sets it, and publishes it.
@@ -160,9 +185,34 @@ def _consumes_tasks(name: bytes, command: Words) -> bool:
     """Whether a worker starts, polls, or records a task. Any application may poll for replies."""
     if name == b"ZADD":
         return command[1].endswith(b"unacked_index")
-    if name == b"BRPOP":
+    if name in {b"BRPOP", b"BLPOP"}:
         return command[-2].find(b"\x06\x16") >= 0 and not _is_reply_queue(command[-2])
-    return name == b"PUBLISH" and command[1].endswith(b".pidbox") and _HELLO in command[-1]
+    if name == b"PUBLISH":
+        return command[1].endswith(b".pidbox") and _HELLO in command[-1]
+    return _fetches_by_script(name, command)
+
+
+def _fetches_by_script(name: bytes, command: Words) -> bool:
+    """The first keys record the task. The others include a list for each priority of each queue."""
+    if name != b"EVALSHA" or len(command) < 6 or not command[4].endswith(b"unacked_index"):
+        return False
+    lists = [each for each in command[5:] if each.find(b"\x06\x16") >= 0]
+    return command[3].endswith(b"unacked") and not any(map(_is_reply_queue, lists))
+
+
+def _follows_task(name: bytes, command: Words) -> bool:
+    """Whether a command sends a task for a running one, or stores a small result."""
+    if _sends_task(name, command):
+        return _is_sent_by_task(command[-1]) is not None
+    if name == b"PEXPIRE":  # of a queue that expires
+        return True
+    key = _key_of(name, command)
+    if _is_chord_key(key):
+        return max(map(len, command)) <= _MAX_STATE_BYTES
+    if not _task_of(key) or len(state := command[-1]) > _MAX_STATE_BYTES:
+        return False
+    result = _result_in(state)
+    return len(state if result is None else result[1]) <= MAX_RESERVED_RESULT_BYTES
 
 
 def _uses_broker(name: bytes, command: Words, client: ClientTraits) -> bool:

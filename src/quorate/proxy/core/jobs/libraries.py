@@ -41,6 +41,18 @@ class JobLibraries:
                 return job
         return None
 
+    def observe_reply(self, command: Words, reply: bytes) -> None:
+        name = command[0].upper()
+        for rules in self.rules_for(name):
+            rules.observe_reply(name, command, reply)
+
+    def wakes_workers(self, command: Words) -> bool:
+        name = command[0].upper()
+        return any(rules.wakes_workers(name, command) for rules in self.rules_for(name))
+
+    def key_of_follow_up(self, commands: list[Words]) -> bytes:
+        return max([rules.key_of_follow_up(commands) for rules in self._all])
+
     def without_jobs(self, command: Words) -> Words:
         name = command[0].upper()
         for rules in self.rules_for(name):

@@ -82,6 +82,20 @@ class JobRules:
     def observe(self, name: bytes, command: Words) -> None:
         """Notes what a command reveals about this proxy's workers, after it was judged."""
 
+    def observe_reply(self, name: bytes, command: Words, reply: bytes) -> None:
+        """Notes what the encoded reply to a worker's write reveals."""
+
+    def wakes_workers(self, name: bytes, command: Words) -> bool:
+        """Whether a write only announces the job before it, so that its repetition is harmless."""
+        return False
+
+    def key_of_follow_up(self, commands: list[Words]) -> bytes:
+        """Returns a key of a worker's writes if they may use a full cluster's reserve, else b"".
+
+        Such writes finish work that the cluster has already accepted.
+        """
+        return b""
+
     def resent_job(self, name: bytes, command: Words) -> ResentJob | None:
         """Returns the job that a write stores under its first key, if the library may resend it."""
         return None
