@@ -24,6 +24,7 @@ class Rig:
         """How often the proxy has sent one or more requests to a node."""
         self.unreachable = set()
         """The addresses that the proxy cannot connect to."""
+        self.held = None
         self.zone = None
         """The proxy's zone; None if it is near all nodes."""
         self.restart()
@@ -70,6 +71,11 @@ class Rig:
         self.until(lambda: self.leader, 0.05)
         self.run(0.2)
 
+    def hold_next_request(self):
+        """Delays the proxy's next request in the network, and makes the nodes unreachable."""
+        self.held = _HeldRequest(self)
+        return self.held
+
     def connect(self, library=None):
         """`library` is the name and version that the client announces."""
         client = Proxied(self)
@@ -92,7 +98,20 @@ class _CountedStream:
 
     def send_to_server(self, data):
         self._rig.sent += 1
-        self._stream.send_to_server(data)
+        if (held := self._rig.held) is not None and not held.data:
+            held.data, self._rig.unreachable = data, {*self._rig.cluster.addresses}
+            self._stream.close()
+        else:
+            self._stream.send_to_server(data)
+
+
+class _HeldRequest:
+    def __init__(self, rig):
+        self.data, self._rig = b"", rig
+
+    def deliver(self):
+        direct = Direct(self._rig, self.data)
+        self._rig.until(lambda: direct.received)
 
 
 def crash_before_reply(rig, client, script):

@@ -21,6 +21,7 @@ from typing import Final
 from quorate.client.core.engine.route import Profile, Route
 from quorate.client.core.errors import AuthenticationError, ClerkError
 from quorate.client.core.pipelines.requests import FREELY, IN_SESSION, LinkRequest, Repeat, Words
+from quorate.client.core.pipelines.runs import Handling, handling_of
 from quorate.client.core.pipelines.subscriber import MAX_UNREAD_BYTES
 from quorate.node.calls.replies import UNKNOWN
 from quorate.node.definitions.parser import Parser
@@ -41,7 +42,7 @@ from quorate.proxy.core.invalidations import ClientInvalidations
 from quorate.proxy.core.jobs.libraries import JobLibraries
 from quorate.proxy.core.jobs.rules import WAIT
 from quorate.proxy.core.journal import Journal, JournalDirectory
-from quorate.proxy.core.late_messages import Backlog, LateMessages
+from quorate.proxy.core.late_messages import Backlog, LateMessages, is_message
 from quorate.proxy.core.links import (
     LARGE_BYTES,
     ProxyHost,
@@ -313,6 +314,11 @@ class ProxyClient:
         if is_blocked := self.execution.is_blocked:
             self.execution.interrupt(result)
         return is_blocked
+
+    @property
+    def has_met_outage(self) -> bool:
+        """Whether the nodes have been unavailable since the pipeline began."""
+        return self.shared.links.route.cluster.outages.troubled_at >= self.pipeline.began_at
 
     def has_time_to_write(self) -> bool:
         pipeline = self.pipeline
@@ -617,11 +623,23 @@ class ProxyClient:
             return
         if request.has_pops or request.is_put_back:
             self.shared.undelivered.resolve(link, request)
-        note = partial(self.shared.late_messages.note_unanswered, self._own_backlog(), request)
-        if self.phase is _ENDED:
-            link.post(lambda _core, _now: note())  # the link has yet to abandon the request
-        else:
-            note()
+        if self.phase is not _ENDED:
+            self.shared.late_messages.note_unanswered(self._own_backlog(), request)
+            return
+        rest = [] if self.transaction.is_open else self.input.peek(self.input.waiting)
+        link.post(lambda _core, _now: self._keep_messages(request, rest))  # after it is abandoned
+
+    def _keep_messages(self, write: LinkRequest, rest: list[Words]) -> None:
+        """Defers the messages of a client that left in an outage, unless its resend would run."""
+        self.shared.late_messages.note_unanswered(self._own_backlog(), write)
+        is_in_doubt = write.doubtful_session is not None
+        is_final = is_in_doubt or self.pipeline.has_written or not self.habits.library.may_resend
+        if is_final and self.has_met_outage and not self.pipeline.is_rejected:
+            for command in rest if is_in_doubt else write.commands + rest:
+                if handling_of(command) is Handling.ALONE:  # such as `MULTI` or `SELECT`
+                    return
+                if is_message(command):
+                    self.defer_message(command)
 
     def defer_message(self, message: Words) -> bool:
         """Publishes a message after the outage, if there is room for it."""
@@ -779,8 +797,8 @@ class ProxyClient:
         if self.phase is _ENDED:
             return
         self._enter(_ENDED)
-        self.input.clear()
         self.execution.cancel()
+        self.input.clear()
         self.transaction.end()
         self._put_back(self.links.take_pops())
         self.unpin()

@@ -170,7 +170,7 @@ def _check_time(client: ProxyClient, handling: Handling) -> Rejection | None:
     if pipeline.is_timed_as_whole and not pipeline.is_rejected:
         is_write = handling in {_WRITE, _BLOCKING}
         if pipeline.is_out_of_time(client.now(), is_write=is_write):
-            if client.shared.links.route.cluster.outages.troubled_at >= pipeline.began_at:
+            if client.has_met_outage:
                 pipeline.reject_for_outage()
             pipeline.reject()
             client.shared.warn_once(_OUT_OF_TIME_WARNING)

@@ -89,7 +89,7 @@ def _error_for(client: ProxyClient, failure: Exception, *, is_write: bool) -> by
             if client.phase is Phase.OPEN:  # else the loss of its pinned link has reported it
                 client.note_closing("login", REJECTED_LOGIN)
             client.close_after_reply()
-    elif client.phase is Phase.LEFT:
+    elif client.phase is Phase.LEFT and not client.pipeline.defers_messages:
         client.close_after_reply()
     elif not isinstance(refusal, NoPermissionError | None):
         client.reject_and_close()  # this may have been its `SELECT` or `MULTI`
