@@ -10,6 +10,15 @@ BACKEND = "redis-py(celery_v5.7.0) 8.1.0"
 POLL = 'BRPOP q "q\\x06\\x163" 0.01'
 SLOW_PIPELINE = "; ".join(["INCR n; KEYS x"] * 150)
 BROKER_ID = "0f8fad5b-d9cb-469f-a165-70867728950e"
+WAKE = 'LPUSH "q\\x06\\x16wake" 1; LTRIM "q\\x06\\x16wake" 0 0'
+"""After 5.7, kombu sends these commands behind each task."""
+
+
+def fetch(sha="abc", queue="q", prefix=""):
+    """After 5.7, kombu takes and records a task with such a script."""
+    lists = [queue, *(f"{queue}\\x06\\x16{step}" for step in (3, 6, 9, "wake"))]
+    keys = " ".join(f'"{prefix}{key}"' for key in ("unacked", "unacked_index", *lists))
+    return f"EVALSHA {sha} 7 {keys} 1798761600.5 1"
 
 
 def dramatiq(call):
@@ -122,6 +131,8 @@ def test_without_a_node_a_pools_check_passes_and_a_load_balancers_fails(earlier,
 
 WORKERS = [
     "MULTI; ZADD app:unacked_index 1 t; HSET app:unacked t m; EXEC",
+    fetch(),
+    fetch(prefix="app:"),
     "SADD _kombu.binding.celery.pidbox w",
     """PUBLISH /0.celeryev/worker.heartbeat '{"routing_key": "worker.heartbeat"}'""",
     """PUBLISH /0.celery.pidbox '{"body": "eyJtZXRob2QiOiAiaGVsbG8iLCAi"}'""",
@@ -134,6 +145,9 @@ WORKERS = [
 OTHERS = [
     "INCR unacked_count",
     "HSET unacked t m",
+    fetch(queue="1.reply.celery.pidbox"),
+    fetch(queue=BROKER_ID),
+    "EVALSHA abc 3 orders unacked_index q",
     "HGETALL rq:worker:w",
     "GET celery-task-meta-1",
     "SMEMBERS _kombu.binding.celery",
@@ -303,6 +317,32 @@ def test_read_of_a_result_waits_only_while_its_task_runs_here(backend):
     assert rig.connect(REDIS_PY).call(write)[3] == "NOTEXECUTED"
     rig.restart()
     assert clients["running"].replies(1) == [None]
+
+
+@pytest.mark.long
+def test_running_task_is_learnt_from_the_reply_to_the_next_kombus_script():
+    rig = Rig()
+    worker = rig.connect(REDIS_PY)
+    clients = {task: rig.connect(BACKEND) for task in ("running", "queued")}
+    (sha,) = worker.call("""SCRIPT LOAD "return {1, redis.call('RPOP', KEYS[3]), 't'}\"""")
+    worker.call(f"{celery_task('running')}; {celery_task('queued')}")
+    worker.call(fetch(sha.decode()))
+    rig.crash()
+    for task, client in clients.items():
+        client.begin(f"GET celery-task-meta-{task}")
+    rig.run(5)
+    assert [client.is_closed for client in clients.values()] == [False, True]
+
+
+def test_task_that_the_next_kombu_resends_is_not_stored_twice():
+    rig = Rig()
+    client = rig.connect(REDIS_PY)
+    client.call("SET n 0")
+    crash_before_reply(rig, client, f"{celery_task('a', 0)}; {WAKE}")
+    assert client.replies(3) == ["UNKNOWN"] * 3
+    rig.restart()
+    assert client.call(f"{celery_task('a', 1)}; {WAKE}") == ["UNKNOWN"] * 3
+    assert client.call(f"{celery_task('b', 1)}; {WAKE}") == [2, 2, b"OK"]
 
 
 def test_task_that_celery_resends_after_an_error_is_not_stored_twice():

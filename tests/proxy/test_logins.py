@@ -29,6 +29,18 @@ def test_login_that_is_refused_after_a_failover_closes_its_client(rig):
     assert rig.user.replies(2) == ["UNKNOWN"]
 
 
+@pytest.mark.parametrize("command", ["GET u", "SUBSCRIBE c"])
+def test_replaced_password_is_named_as_the_cause_of_closing(rig, command):
+    """The log blamed a failed node."""
+    rig.admin.call("ACL SETUSER u &c <p >q")
+    rig.links.break_connections()
+    rig.run(0.01)
+    assert rig.user.call(command) == ["WRONGPASS"]
+    rig.until(lambda: rig.user.is_closed)
+    (warning,) = rig.host.warnings
+    assert "no longer accept its login" in warning
+
+
 def test_clients_of_a_deleted_user_are_closed(rig):
     rig.admin.call("ACL DELUSER u")
     assert rig.user.is_closed

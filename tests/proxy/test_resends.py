@@ -3,6 +3,7 @@
 import pytest
 from tests.proxy.rig import Rig, crash_before_reply, inline
 
+from quorate.kv.reads import read
 from quorate.proxy.core.resends import RESEND_WAIT_US
 
 GLIDE, REDIS_RS, SE_REDIS = "GlidePy 2.7", "redis-rs 1.6.0", "SE.Redis 2.13"
@@ -87,6 +88,23 @@ def test_other_pipeline_neither_fails_nor_uses_up_the_error(library, script):
     time_out_after_execution(rig, "INCR n; DEL x")
     assert not any(isinstance(each, str) for each in rig.connect(library).call(script))
     assert rig.connect().call("INCR n; DEL x") == ["UNKNOWN"] * 2
+
+
+@pytest.mark.parametrize("reads", ["GET n", "KEYS n", "; ".join(["GET n"] * 3_000)], ids=len)
+@pytest.mark.long
+def test_resend_does_not_read_its_own_later_write(reads):
+    """Its `GET` returned 1, which is the result of the `INCR` behind it."""
+    rig = Rig()
+    client = connect(rig)
+    client.begin(f"{reads}; INCR n; KEYS x")
+    rig.until(lambda: rig.leader.node.state.query(read(b"GET", b"n")), 0.000_01)
+    rig.leader.pause(1_100_000)
+    rig.run(1)
+    client.leave()
+    rig.run(0.2)
+    assert rig.connect().call(reads)[-1] in (b"1", [b"n"])
+    replies = rig.connect().call(f"{reads}; INCR n; KEYS x")
+    assert (set(replies[:-2]), replies[-2]) == ({"UNAVAILABLE"}, "UNKNOWN")
 
 
 def test_write_that_reads_no_reply_is_never_taken_for_a_resend():

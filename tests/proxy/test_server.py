@@ -190,6 +190,18 @@ def test_address_beyond_loopback_needs_insecure(option, tmp_path):
     assert "--insecure" in str(ended.stderr)
 
 
+@pytest.mark.parametrize(
+    ("listen", "server"),
+    [("127.0.0.1", "127.0.0.1"), ("127.0.0.1", "localhost"), ("localhost", "127.0.0.1")],
+)
+def test_own_address_among_the_servers_is_named(listen, server):
+    """The proxy connected to itself, and reported that no node serves."""
+    node, port = free_ports(2)
+    servers = f"--servers=127.0.0.1:{node},{server}:{port}"
+    ended = quorate("proxy", servers, f"--listen={listen}:{port}")
+    assert f"the proxy's own address {server}:{port}" in str(ended.stderr)
+
+
 @pytest.mark.parametrize("option", ["--listen", "--listen-http", "--unix-socket"])
 def test_address_in_use_names_its_option(option, tmp_path):
     node, free, port = free_ports(3)

@@ -24,6 +24,7 @@ def task(number):
 app.conf.result_backend = app.conf.broker_url
 celery.chord([task(101), task(102)])(task(103))
 """
+SEND_CHAINS = f"{SEND_CHORD}(task(104) | task(105) | task(106)).delay()"
 
 
 def start_worker(application, *options, **settings):
@@ -111,6 +112,19 @@ def test_tasks_and_a_chord_that_finish_in_an_outage_succeed(testbed):
     testbed.end_long_jobs_in_outage()
     testbed.expect(lambda: statuses(testbed.store), ["SUCCESS"] * 4)
     testbed.expect_each_job_to_run_once()
+
+
+def test_chord_and_chains_finish_in_a_full_cluster(testbed):
+    """The worker got `OOM` for the next task and for each result, and dropped them."""
+    application = testbed.start("celery")
+    start_worker(application, "--concurrency=3", result_backend=f"redis://{testbed.proxy.address}")
+    application.spawn("chains", INSTALLED / "bin/python", "-c", SEND_CHAINS)
+    testbed.wait_for("started", {101, 102, 104})
+    testbed.store.set("large", bytes(8_000_000))
+    testbed.store.config_set("maxmemory", 8_000_000)
+    application.open_gate(GATE)
+    testbed.expect(lambda: statuses(testbed.store), ["SUCCESS"] * 6)
+    testbed.wait_for("rejected", application.workload.send_job())
 
 
 def test_result_is_retried_if_the_worker_uses_another_broker(testbed):

@@ -40,6 +40,7 @@ TESTS = {
     "celery.CeleryRules.may_miss": (
         celery.test_worker_keeps_its_tasks_when_the_node_of_its_subscriptions_fails
     ),
+    "celery.CeleryRules.key_of_follow_up": celery.test_chord_and_chains_finish_in_a_full_cluster,
     "celery._is_from_worker": celery.test_worker_that_has_just_popped_a_task_waits,
     "celery._consumes_tasks": (
         celery.test_task_that_retries_while_no_node_is_reachable_is_not_dropped
@@ -79,6 +80,8 @@ TESTS = {
 """The test for each rule. `without_rule.py` explains the names."""
 FOR_BYSTANDERS = {"sidekiq.SidekiqRules.observe"}
 """These only narrow another rule, so `tests/proxy/test_bystanders.py` tests them."""
+FOR_NEXT_KOMBU = {"celery.CeleryRules.observe_reply", "celery.CeleryRules.wakes_workers"}
+"""No release needs these yet, so `tests/proxy/test_libraries.py` imitates kombu's main branch."""
 
 
 @pytest.mark.interpreted
@@ -89,7 +92,8 @@ def test_every_rule_is_listed():
         for name in vars(kind)
         if not name.startswith("_")
     }
-    assert rules - FOR_BYSTANDERS == {rule for rule in TESTS if re.search(r"Rules\.[^_]", rule)}
+    listed = {rule for rule in TESTS if re.search(r"Rules\.[^_]", rule)}
+    assert rules - FOR_BYSTANDERS - FOR_NEXT_KOMBU == listed
 
 
 @pytest.mark.soak
