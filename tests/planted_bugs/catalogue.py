@@ -124,8 +124,12 @@ def simulate_redis(seed):
     World(RunOptions(seed=seed, seconds=4, tempo=3, redis_clients=True)).run()
 
 
+IN_OUTAGES = {"late publisher", "late subscriber", "short taker"}
+
+
 def simulate_proxy(seed):
-    World(RunOptions(seed=seed, seconds=3, tempo=3, proxy=True)).run()
+    without = tuple(sorted(IN_OUTAGES))
+    World(RunOptions(seed=seed, seconds=3, tempo=3, proxy=True, without=without)).run()
 
 
 def simulate_proxied(clients, seed):
@@ -137,6 +141,7 @@ def simulate_proxied(clients, seed):
 
 simulate_takes = partial(simulate_proxied, {"proxied-1", "proxied-3", "library worker"})
 simulate_resends = partial(simulate_proxied, {"go-redis", "ioredis"})
+simulate_outages = partial(simulate_proxied, IN_OUTAGES)
 
 
 def simulate_slices(seed):
@@ -302,6 +307,14 @@ TAKES = {
     proxy_plants.recovery_skips_the_fence: "are lost behind the proxy|but never received",
     proxy_plants.put_back_is_resent_under_a_new_number: "times in the proxy's queue",
     proxy_plants.living_proxy_is_recovered: "times in the proxy's queue",
+}
+
+OUTAGES = {
+    proxy_plants.outage_rejects_messages: "an outage has dropped the message",
+    proxy_plants.late_message_is_only_promised: "has missed the messages",
+    proxy_plants.message_overtakes_late_ones: "the message .* came after",
+    proxy_plants.message_in_doubt_is_published_again: "the message .* came after",
+    proxy_plants.short_take_is_answered_at_once: "were lost as an outage ended",
 }
 
 NOT_SERIALIZABLE = "came before the next|have replaced"
@@ -494,6 +507,7 @@ def _bugs():
         ("proxy", simulate_proxy, PROXY),
         ("proxy", simulate_resends, RESENDS),
         ("proxy", simulate_takes, TAKES),
+        ("proxy", simulate_outages, OUTAGES),
         ("slices", simulate_slices, SLICES),
         ("lag", simulate_lag, {replica_plants.progress_excuses_any_lag: "keeps its clients"}),
         ("preferred", simulate_preferred, {membership_plants.attempts_not_counted: "flaps"}),

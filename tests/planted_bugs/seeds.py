@@ -13,6 +13,7 @@ SEEDS = {
     "proxy/pop_of_a_client_that_left_is_dropped": 6,
     "proxy/undelivered_move_is_not_undone": 2,
     "proxy/undelivered_entries_are_forgotten": 2,
+    "proxy/message_in_doubt_is_published_again": 2,
     "proxy/living_proxy_is_recovered": 3,
     "proxy/backpressure_stalls_a_client_that_resends": 4,
     "simulation/boot_not_counted": 14,

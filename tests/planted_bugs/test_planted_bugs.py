@@ -69,6 +69,9 @@ LONG = {
     "proxy/recovery_skips_the_fence",
     "proxy/put_back_is_resent_under_a_new_number",
     "proxy/living_proxy_is_recovered",
+    "proxy/late_message_is_only_promised",
+    "proxy/message_overtakes_late_ones",
+    "proxy/short_take_is_answered_at_once",
 }
 """These run in `make test-interpreted`: they take longer, or other checks find them.
 

@@ -137,7 +137,8 @@ def test_random_runs_with_the_proxy_pass(batch):
     batch.check(
         options,
         per_run=of_proxy | of_libraries | once_each("long runs", "pushes"),
-        in_total=once_each("libraries", "kills with open takes", "takes recovered"),
+        in_total=once_each("libraries", "kills with open takes", "takes recovered")
+        | once_each("outages", "outages", "late messages"),
     )
 
 

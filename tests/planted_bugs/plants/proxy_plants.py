@@ -2,10 +2,13 @@
 
 from quorate.client.core.engine.interface import DriverCall
 from quorate.node.features.pubsub.history import History
+from quorate.proxy.core import writes
 from quorate.proxy.core.buffers import ClientBuffers
 from quorate.proxy.core.client import ProxyClient
 from quorate.proxy.core.habits import ClientHabits
 from quorate.proxy.core.invalidations import ClientInvalidations
+from quorate.proxy.core.late_messages import LateMessages, is_message
+from quorate.proxy.core.pipeline import Pipeline
 from quorate.proxy.core.recovery import Recovery
 from quorate.proxy.core.undelivered import Undelivered
 from quorate.verification.swarm.workloads.proxy_host import ProxyProcess
@@ -54,6 +57,30 @@ def backpressure_stalls_a_client_that_resends(patches):
         return self._input.unparsed_bytes < self._limit.backlog_bytes or self._execution.is_idle
 
     patches.setattr(ClientBuffers, "wants_input", property(wants_input))
+
+
+def outage_rejects_messages(patches):
+    patches.setattr(Pipeline, "reject_for_outage", Pipeline.reject)
+
+
+def late_message_is_only_promised(patches):
+    patches.setattr(LateMessages, "add", lambda *_: True)
+
+
+def message_overtakes_late_ones(patches):
+    patches.setattr(writes, "_wait_for_earlier_work", lambda *_: iter(()))
+
+
+def message_in_doubt_is_published_again(patches):
+    def repeating(self, backlog, write):
+        for command in filter(is_message, write.commands if write.doubtful_session else []):
+            self.add(backlog, command, write.profile)
+
+    patches.setattr(LateMessages, "note_unanswered", repeating)
+
+
+def short_take_is_answered_at_once(patches):
+    patches.setattr(Pipeline, "safe_time_for", lambda _self, _take, now: now)
 
 
 def undelivered_move_is_not_undone(patches):

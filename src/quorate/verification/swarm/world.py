@@ -66,6 +66,7 @@ from quorate.verification.swarm.workloads.proxy_libraries import (
     LongRunsWorkload,
     SendTimeoutWorkload,
 )
+from quorate.verification.swarm.workloads.proxy_outages import OutagesWorkload
 from quorate.verification.swarm.workloads.queues.workload import QueueWorkload
 from quorate.verification.swarm.workloads.scripts import ScriptWorkload
 from quorate.verification.swarm.workloads.serializability import (
@@ -220,6 +221,7 @@ class World(RunLoop):
             add(self._features, SendTimeoutWorkload(cluster, dial, options))
             add(self._features, LongRunsWorkload(cluster, dial, options))
             add(self._features, CachesWorkload(cluster, dial, options))
+            add(self._features, OutagesWorkload(cluster, dial, options))
         if options.queues:
             self._queues = QueueWorkload(cluster, dial, options)
             add(self._features, self._queues)
@@ -546,5 +548,6 @@ def is_client_name(name: str) -> bool:
         "|backlog-(limit|producer|worker)"
         "|administrator|large-values|expiring|idle-collections|maxmemory"
         r"|bullmq|go-redis|ioredis|redis-py|redis\.asyncio|library worker|proxied-cache-\d"
+        "|late (publisher|subscriber)|short taker"
     )
     return re.fullmatch(names, name) is not None

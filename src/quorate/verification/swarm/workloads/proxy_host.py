@@ -80,11 +80,14 @@ class ProxiedWorkload(Workload):
         return sum(map(int, re.findall(rf"^quorate_proxy_{name} (\d+)", text, re.MULTILINE)))
 
     @property
+    def may_expire_sessions(self) -> bool:
+        limits, usual = self.cluster.settings.node.sessions, SessionLimits()
+        return limits.ttl_ms < usual.ttl_ms or limits.client_sessions < usual.client_sessions
+
+    @property
     def admitted_losses(self) -> int:
         """How many takes were reported as lost. Only an expired session excuses a recovery."""
-        limits, usual = self.cluster.settings.node.sessions, SessionLimits()
-        may_expire = limits.ttl_ms < usual.ttl_ms or limits.client_sessions < usual.client_sessions
-        unrecovered = self.metric("unrecovered_takes_total") if may_expire else 0
+        unrecovered = self.metric("unrecovered_takes_total") if self.may_expire_sessions else 0
         return self.metric("lost_elements_total") + unrecovered
 
     def without_excused(self, elements: list[bytes]) -> Counter[bytes]:

@@ -54,15 +54,10 @@ _PADDING = b"x" * 8_000
 _SEGMENT_BYTES = 16 * 1024
 _SEGMENT_US = 200
 _STALLED_US = 5_000
-_EXTRAS: tuple[list[Words], ...] = (
-    [],
-    [[b"SUBSCRIBE", b"libraries:news"]],
-    [[b"CLIENT", b"TRACKING", b"ON", b"OPTIN"]],
-)
-_UNKNOWN = ErrorReply("UNKNOWN")
+NO_REPLY = ErrorReply("UNKNOWN")
 
-_Call = Generator[list[Words], list[Any]]
-"""Yields a pipeline and receives its replies, with `_UNKNOWN` where the library gave up."""
+LibraryCall = Generator[list[Words], list[Any]]
+"""Yields a pipeline and receives its replies, with `NO_REPLY` where the library gave up."""
 
 
 class _Library(NamedTuple):
@@ -73,14 +68,15 @@ class _Library(NamedTuple):
     times_whole_pipeline: bool = False
 
 
+REDIS_PY = _Library(b"redis-py", b"8.1.0", 5_000_000)
 _LIBRARIES = (
-    _Library(b"redis-py", b"8.1.0", 5_000_000),
+    REDIS_PY,
     _Library(b"go-redis", b"9.7.3", 3_000_000, times_whole_pipeline=True),
     _Library(b"ioredis", b"6.2.0", None),
 )
 
 
-class _PushWorkload(ProxiedWorkload):
+class PushWorkload(ProxiedWorkload):
     """A workload whose clients push unique elements."""
 
     timeouts_us: ClassVar[tuple[int | None, ...]] = _TIMEOUTS_US
@@ -104,20 +100,20 @@ class _PushWorkload(ProxiedWorkload):
         return 4 + self.writes
 
 
-class SendTimeoutWorkload(_PushWorkload):
+class SendTimeoutWorkload(PushWorkload):
     name = "senders"
     max_buffer_bytes = 512 * 1024
 
     def __init__(self, cluster: SimulatedCluster, dial: Dial, options: RunOptions) -> None:
         super().__init__(cluster, dial, options)
-        self.clients = {"redis.asyncio": _BulkProducer(self, _LIBRARIES[0])}
+        self.clients = {"redis.asyncio": _BulkProducer(self, REDIS_PY)}
 
     def check(self, node: Node) -> None:
         stored = node.state.query(read(b"LRANGE", _BULK, b"0", b"-1"))
         self.check_pushes(Counter(cast("list[bytes]", stored)))
 
 
-class LongRunsWorkload(_PushWorkload):
+class LongRunsWorkload(PushWorkload):
     name = "long runs"
     timeouts_us = (None,)
 
@@ -130,7 +126,7 @@ class LongRunsWorkload(_PushWorkload):
         self.check_pushes(Counter(cast("list[bytes]", stored)))
 
 
-class LibrariesWorkload(_PushWorkload):
+class LibrariesWorkload(PushWorkload):
     name = "libraries"
     fates = ("serves", "drains")  # a freeze would make the clients retry
 
@@ -169,10 +165,17 @@ class LibrariesWorkload(_PushWorkload):
                 raise HistoryError(f"{sorted(missed)} are pending, but were never received")
 
 
-class _LibraryClient(LinkedClient, ABC):
+class LibraryClient(LinkedClient, ABC):
     """One connection of a library, with one pipeline at a time. Subclasses make the calls."""
 
-    def __init__(self, workload: _PushWorkload, library: _Library) -> None:
+    extras: ClassVar[tuple[list[Words], ...]] = (
+        [],
+        [[b"SUBSCRIBE", b"libraries:news"]],
+        [[b"CLIENT", b"TRACKING", b"ON", b"OPTIN"]],
+    )
+    """The possible ends of its handshake."""
+
+    def __init__(self, workload: PushWorkload, library: _Library) -> None:
         super().__init__(workload.links)
         self._run = workload
         self._library = library
@@ -183,7 +186,7 @@ class _LibraryClient(LinkedClient, ABC):
         if library.timeout_us is not None and workload.timeout_us is not None:
             self._timeout_us = workload.timeout_us + _MARGIN_US
         self._socket: ProcessSocket | None = None
-        self._call: _Call | None = None
+        self._call: LibraryCall | None = None
         self._commands: list[Words] = []  # the current call's commands
         self._replies: list[Any] = []
         self._handshake: list[Words] = []  # the unanswered handshake commands
@@ -200,7 +203,7 @@ class _LibraryClient(LinkedClient, ABC):
             self._begin(next(self._call))
 
     @abstractmethod
-    def _next_call(self) -> _Call: ...
+    def _next_call(self) -> LibraryCall: ...
 
     def _begin(self, commands: list[Words]) -> None:
         self._commands, self._replies, self._attempts = commands, [], 0
@@ -217,7 +220,7 @@ class _LibraryClient(LinkedClient, ABC):
             [b"HELLO", b"3"],
             [b"CLIENT", b"SETINFO", b"LIB-NAME", name],
             [b"CLIENT", b"SETINFO", b"LIB-VER", version],
-            *self._rng.choice(_EXTRAS),
+            *self._rng.choice(self.extras),
         ]
         self._send(self._handshake)
 
@@ -279,7 +282,7 @@ class _LibraryClient(LinkedClient, ABC):
         self._timer += 1
         missing = len(self._commands) - len(self._replies)
         try:
-            self._begin(self._call.send(self._replies + [_UNKNOWN] * missing))
+            self._begin(self._call.send(self._replies + [NO_REPLY] * missing))
         except StopIteration:
             self._call = None
             pause_us = self._rng.randrange(1, _PAUSE_US + self._run.options.extra_pause_us)
@@ -287,7 +290,7 @@ class _LibraryClient(LinkedClient, ABC):
 
     def _push(
         self, key: bytes, count: int, *, in_transaction: bool = False, read_key: bytes = b""
-    ) -> _Call:
+    ) -> LibraryCall:
         """Pushes `count` unique elements, and records the replies.
 
         Outside a transaction, a slow read follows each push, so that each push takes a round trip.
@@ -311,16 +314,16 @@ class _LibraryClient(LinkedClient, ABC):
             self._run.counts["pushes" if type(reply) is int else "failed pushes"] += 1
 
 
-class _Producer(_LibraryClient):
-    def _next_call(self) -> _Call:
+class _Producer(LibraryClient):
+    def _next_call(self) -> LibraryCall:
         in_transaction = self._rng.random() < 0.2
         return self._push(_LOG, self._rng.choice(_LENGTHS), in_transaction=in_transaction)
 
 
-class _ScriptProducer(_LibraryClient):
+class _ScriptProducer(LibraryClient):
     """Sends pipelines of scripts, as BullMQ does. A script may be unexpectedly slow."""
 
-    def _next_call(self) -> _Call:
+    def _next_call(self) -> LibraryCall:
         elements = [b"%d" % self._run.begin_write().number for _ in range(_SCRIPT_CALLS)]
         loops = self._rng.choice(_QUICK_LOOPS)
         calls = [[b"EVAL", _SCRIPT, b"1", _SCRIPTED, element, loops] for element in elements]
@@ -329,12 +332,12 @@ class _ScriptProducer(_LibraryClient):
         self._note_pushes(elements, (yield calls))
 
 
-class _BulkProducer(_LibraryClient):
+class _BulkProducer(LibraryClient):
     """Sends a whole pipeline before it reads, with one timeout for sending, as `redis.asyncio`."""
 
     _unsent = b""
 
-    def _next_call(self) -> _Call:
+    def _next_call(self) -> LibraryCall:
         return self._push(_BULK, self._rng.choice(_BULK_LENGTHS), read_key=_PADDING)
 
     def _send(self, commands: list[Words]) -> None:
@@ -365,15 +368,15 @@ class _BulkProducer(_LibraryClient):
             super()._read()
 
 
-class _Worker(_LibraryClient):
+class _Worker(LibraryClient):
     """Adds a job or a stream entry, then takes one. It may block for longer than its timeout."""
 
     _run: LibrariesWorkload
 
-    def _next_call(self) -> _Call:
+    def _next_call(self) -> LibraryCall:
         return self._rng.choice((self._move, self._consume))()
 
-    def _move(self) -> _Call:
+    def _move(self) -> LibraryCall:
         yield from self._push(_QUEUE, 1)
         blocking = [b"BLMOVE", _QUEUE, _TAKEN, b"LEFT", b"RIGHT", b"0.5"]
         (job,) = yield [self._rng.choice((blocking, [b"RPOPLPUSH", _QUEUE, _TAKEN]))]
@@ -381,7 +384,7 @@ class _Worker(_LibraryClient):
             self._run.moved.append(job)
             self._run.counts["jobs moved"] += 1
 
-    def _consume(self) -> _Call:
+    def _consume(self) -> LibraryCall:
         self._run.begin_write()
         create = [b"XGROUP", b"CREATE", _STREAM, b"g", b"0", b"MKSTREAM"]
         yield [create, [b"XADD", _STREAM, b"*", b"f", b"v"]]
@@ -399,7 +402,7 @@ class _Worker(_LibraryClient):
     def read_the_rest(self) -> None:
         """Reads the stream until it is empty. On a slow cluster, every read may time out."""
 
-        def call() -> _Call:
+        def call() -> LibraryCall:
             errors = 0
             while errors < _ATTEMPTS and not self._run.has_read_all:
                 reply = yield from self._read_group([])
