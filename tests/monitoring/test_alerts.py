@@ -83,6 +83,7 @@ CASES = {
         {LOST: at_the_end(7, 0, 11)},
     ],
     "QuorateProxyUnrecoveredTake": of(UNRECOVERED, at_the_end("_", 1, 3), steady(0), steady(7)),
+    "QuorateProxyLostMessage": of("quorate_proxy_lost_messages_total", growing(9), steady(7)),
     "QuorateProxyRequestsRejected": of(
         "quorate_proxy_overload_rejections_total", growing(9), steady(7), at_the_end(0, 9, 15)
     ),

@@ -121,6 +121,15 @@ groups:
             Search the proxy's log for "an earlier proxy may have lost", which gives the cause. Find
             out whether a job is missing, and enqueue it again.
 
+      - alert: QuorateProxyLostMessage
+        expr: increase(quorate_proxy_lost_messages_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The proxy {{ $labels.instance }} could not publish a message after an outage."
+          action: >-
+            Search the proxy's log for "may have missed messages", which gives the cause. Restart the
+            subscribers that keep state from those messages.
+
       - alert: QuorateProxyRequestsRejected
         expr: increase(quorate_proxy_overload_rejections_total[10m]) > 0
         for: 2m
