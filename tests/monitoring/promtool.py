@@ -32,7 +32,8 @@ def samples(text):
 
 def check_names(query):
     """Checks that a query names only metrics that exist, and selects only by their labels."""
-    of_proxy = "commands lost_elements lost_messages overload_rejections unrecovered_takes".split()
+    of_proxy = ["commands", "lost_elements", "lost_messages"]
+    of_proxy += ["overload_rejections", "unrecovered_takes"]
     labels = {"up": ()} | {f"quorate_proxy_{name}_total": () for name in of_proxy}
     for metric in METRICS:
         if metric.kind == "histogram":

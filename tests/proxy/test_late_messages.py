@@ -120,27 +120,46 @@ def test_backlog_delays_no_other_client_and_no_read():
     assert rig.metric("late_messages") > 0
 
 
-@pytest.mark.parametrize(
-    ("library", "is_sent", "heard"),
-    [
-        ("jedis 7.0.0", False, ["1", "2"]),
-        (REDIS_PY, True, ["1", "2"]),
-        (REDIS_PY, False, []),
-    ],
-)
-def test_messages_of_a_client_that_times_out_are_kept_unless_its_resend_runs(
-    library, is_sent, heard
-):
+@pytest.mark.parametrize("library", [REDIS_PY, "ioredis 6.2.0"])
+@pytest.mark.parametrize("before", ["PUBLISH c 1", "GET k; KEYS k; PUBLISH c 1"])
+def test_messages_of_a_client_that_times_out_are_counted_and_left_to_its_resend(library, before):
     channel = Channel(rig := Rig(), library)
-    pipeline = "SET k v; PUBLISH c 1; KEYS k; PUBLISH c 2; MULTI; PUBLISH c 3; EXEC"
-    if is_sent:
-        crash_before_reply(rig, channel.publisher, pipeline)
-    else:
-        channel.fail()
-        channel.publisher.begin(pipeline)
+    channel.fail()
+    channel.publisher.begin(f"{before}; KEYS k; PUBLISH c 2")
     rig.run(2)
     channel.publisher.leave()
-    assert channel.heard() == heard
+    assert (channel.heard(), rig.metric("lost_messages_total")) == ([], 2)
+
+
+def test_message_that_waits_behind_a_late_one_is_counted_if_its_client_leaves():
+    channel = Channel(rig := Rig())
+    channel.fail()
+    channel.publisher.call("PUBLISH c 1")
+    channel.publisher.begin("PUBLISH c 2")
+    rig.run(2)
+    channel.publisher.leave()
+    assert (channel.heard(), rig.metric("lost_messages_total")) == (["1"], 1)
+
+
+def test_message_of_a_client_without_a_timeout_is_counted_if_the_proxy_stops():
+    channel = Channel(rig := Rig(), "ioredis 6.2.0")
+    channel.fail()
+    channel.publisher.begin("PUBLISH c 1")
+    rig.run(1)
+    rig.proxy.give_up()
+    rig.until(lambda: channel.publisher.is_closed)
+    assert rig.metric("lost_messages_total") == 1
+
+
+def test_message_of_a_cache_that_ignores_its_own_writes_is_deferred_too():
+    channel = Channel(rig := Rig())
+    channel.publisher.call("HELLO 3; CLIENT TRACKING on BCAST NOLOOP")
+    rig.leader.pause(1_000_000)
+    channel.publisher.begin("PUBLISH c 1")
+    rig.run(0.1)
+    channel.fail()
+    rig.run(6)
+    assert channel.heard() == ["1"]
 
 
 def test_client_that_closes_without_reading_loses_no_message():
@@ -170,10 +189,10 @@ def test_message_in_a_transaction_or_script_fails_with_it(commands, last):
 
 @pytest.mark.parametrize("switch", ["SELECT 3", "AUTH u p"])
 def test_message_behind_a_failed_select_or_login_is_not_published(switch):
-    channel = Channel(Rig())
+    channel = Channel(rig := Rig())
     channel.fail()
     assert "UNKNOWN" not in channel.publisher.call(f"PUBLISH c 1; {switch}; PUBLISH c 2")[1:]
-    assert channel.heard() == ["1"]
+    assert (channel.heard(), rig.metric("lost_messages_total")) == (["1"], 1)
 
 
 def test_resend_is_not_published_late():

@@ -26,7 +26,9 @@ def rig():
 
 
 def store(result):
-    state = json.dumps({"status": "SUCCESS", "result": result, "traceback": None, "task_id": "t"})
+    state = json.dumps(
+        {"status": "SUCCESS", "result": result, "traceback": "x" * 3_000, "task_id": "t"}
+    )
     key = "celery-task-meta-t"
     return f"GET {key}; MULTI; SETEX {key} 60 '{state}'; PUBLISH {key} '{state}'; EXEC"
 
@@ -51,6 +53,12 @@ def test_next_kombu_also_wakes_a_worker(rig, is_transaction):
 @pytest.mark.parametrize(("size", "reply"), [(510, [b"OK", 0]), (511, "OOM")])
 def test_only_small_results_are_stored(rig, size, reply):
     assert rig.connect(BACKEND).call(store("x" * size))[-1] == reply
+
+
+def test_size_of_a_chord_is_stored_on_a_new_connection(rig):
+    """The worker dropped `a | group(...) | b`, and one with the solo pool exited."""
+    key = "celery-taskset-meta-1.s"
+    assert rig.connect(BACKEND).call(f"MULTI; SETEX {key} 60 3; PUBLISH {key} 3; EXEC")[-1] != "OOM"
 
 
 def test_worker_needs_no_right_to_scripts_or_to_other_keys(rig):

@@ -192,7 +192,7 @@ def test_address_beyond_loopback_needs_insecure(option, tmp_path):
 
 @pytest.mark.parametrize(
     ("listen", "server"),
-    [("127.0.0.1", "127.0.0.1"), ("127.0.0.1", "localhost"), ("localhost", "127.0.0.1")],
+    [("127.0.0.1", "0.0.0.0"), ("127.0.0.1", "localhost"), ("localhost", "127.0.0.1")],
 )
 def test_own_address_among_the_servers_is_named(listen, server):
     """The proxy connected to itself, and reported that no node serves."""

@@ -21,7 +21,7 @@ from typing import Final
 from quorate.client.core.engine.route import Profile, Route
 from quorate.client.core.errors import AuthenticationError, ClerkError
 from quorate.client.core.pipelines.requests import FREELY, IN_SESSION, LinkRequest, Repeat, Words
-from quorate.client.core.pipelines.runs import Handling, handling_of
+from quorate.client.core.pipelines.stages import LinkStage
 from quorate.client.core.pipelines.subscriber import MAX_UNREAD_BYTES
 from quorate.node.calls.replies import UNKNOWN
 from quorate.node.definitions.parser import Parser
@@ -623,30 +623,29 @@ class ProxyClient:
             return
         if request.has_pops or request.is_put_back:
             self.shared.undelivered.resolve(link, request)
-        if self.phase is not _ENDED:
-            self.shared.late_messages.note_unanswered(self._own_backlog(), request)
-            return
-        rest = [] if self.transaction.is_open else self.input.peek(self.input.waiting)
-        link.post(lambda _core, _now: self._keep_messages(request, rest))  # after it is abandoned
-
-    def _keep_messages(self, write: LinkRequest, rest: list[Words]) -> None:
-        """Defers the messages of a client that left in an outage, unless its resend would run."""
-        self.shared.late_messages.note_unanswered(self._own_backlog(), write)
-        is_in_doubt = write.doubtful_session is not None
-        is_final = is_in_doubt or self.pipeline.has_written or not self.habits.library.may_resend
-        if is_final and self.has_met_outage and not self.pipeline.is_rejected:
-            for command in rest if is_in_doubt else write.commands + rest:
-                if handling_of(command) is Handling.ALONE:  # such as `MULTI` or `SELECT`
-                    return
-                if is_message(command):
-                    self.defer_message(command)
+        note = partial(self.shared.late_messages.note_unanswered, self._own_backlog(), request)
+        if self.phase is _ENDED:
+            link.post(lambda _core, _now: note())  # the link has yet to abandon the request
+        else:
+            note()
 
     def defer_message(self, message: Words) -> bool:
-        """Publishes a message after the outage, if there is room for it."""
+        """Returns whether a message that fails with its pipeline is published after the outage."""
+        if not self.pipeline.defers_messages:
+            self.count_dropped([message])
+            return False
         is_taken = self.shared.late_messages.add(self._own_backlog(), message, self.profile)
         if is_taken:
             self.pipeline.note_write()
         return is_taken
+
+    def count_dropped(self, commands: list[Words]) -> None:
+        """Counts the messages among commands that are not executed, if an outage is to blame.
+
+        They cannot be deferred, because the client may resend them.
+        """
+        if self.has_met_outage and (count := sum(map(is_message, commands))):
+            self.shared.late_messages.note_loss("the publisher was disconnected", count)
 
     def _own_backlog(self) -> Backlog:
         self.backlog = self.backlog or Backlog()
@@ -797,8 +796,11 @@ class ProxyClient:
         if self.phase is _ENDED:
             return
         self._enter(_ENDED)
-        self.execution.cancel()
+        request = self.execution.request
+        unsent = [] if request is None or request.stage >= LinkStage.SENT else request.commands
+        self.count_dropped(unsent + self.input.peek(self.input.waiting))
         self.input.clear()
+        self.execution.cancel()
         self.transaction.end()
         self._put_back(self.links.take_pops())
         self.unpin()

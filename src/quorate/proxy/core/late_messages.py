@@ -30,7 +30,7 @@ from quorate.proxy.core.links import ProxyHost, ProxyLinks
 
 _PUBLISHING: Final = frozenset({b"PUBLISH", b"SPUBLISH"})
 _OVERHEAD_BYTES: Final = 300
-_CHECK_US = 20_000
+_CHECK_US = 50_000
 _MAX_CAUSES: Final = 8
 
 _Steps = Generator[LinkRequest | None, Any]
@@ -78,6 +78,7 @@ class LateMessages:
         self._links = links
         self._free_bytes = max_bytes
         self._unreported: Counter[str] = Counter()
+        self._paused: list[_Steps] = []  # one timer serves them all, because there may be thousands
 
     def note_unanswered(self, backlog: Backlog, write: LinkRequest) -> None:
         """Notes a write that its link has failed, or that its client has abandoned."""
@@ -94,7 +95,7 @@ class LateMessages:
         """Takes a message that was certainly not published. Returns False if there is no room."""
         message = _Message(command, profile, self._links.route.pin.generation)
         if message.size > self._free_bytes:
-            self._note_loss("too many were waiting for the outage to end; see --max-buffer-bytes")
+            self.note_loss("too many were waiting for the outage to end; see --max-buffer-bytes")
             return False
         self._free_bytes -= message.size
         self.waiting += 1
@@ -112,10 +113,17 @@ class LateMessages:
             request = steps.send(result)
         except StopIteration:
             return
-        if request is None:
-            self._host.call_later(_CHECK_US, partial(self._advance, steps, None))
-        else:
+        if request is not None:
             self._links.send_until_answered(request, partial(self._advance, steps))
+            return
+        if not self._paused:
+            self._host.call_later(_CHECK_US, self._end_pause)
+        self._paused.append(steps)
+
+    def _end_pause(self) -> None:
+        paused, self._paused = self._paused, []
+        for steps in paused:
+            self._advance(steps, None)
 
     def _finish(self, backlog: Backlog) -> _Steps:
         while backlog.unresolved or backlog.sessions or backlog.messages:
@@ -157,9 +165,9 @@ class LateMessages:
     def _note_outcome(self, reply: object) -> None:
         self.waiting -= 1
         if is_error(value := value_of(reply)):
-            self._note_loss(str(value))
+            self.note_loss(str(value))
 
-    def _note_loss(self, cause: str, count: int = 1) -> None:
+    def note_loss(self, cause: str, count: int = 1) -> None:
         self.lost += count
         is_new = cause not in self._unreported and len(self._unreported) >= _MAX_CAUSES
         self._unreported["other causes" if is_new else cause] += count
@@ -175,7 +183,7 @@ class LateMessages:
 
     def close(self) -> None:
         if self.waiting:
-            self._note_loss("the proxy has stopped", self.waiting)
+            self.note_loss("the proxy has stopped", self.waiting)
         self.report_losses()
 
 

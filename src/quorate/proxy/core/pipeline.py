@@ -307,7 +307,7 @@ class Pipeline:
         if library.blocking_extra_us:
             usual_us = own_us + library.blocking_extra_us
         for timeout_us in sorted([usual_us, self._fixed_timeout_us or 0]):
-            if own_us < timeout_us <= waited_us:
+            if 0 < timeout_us <= waited_us:
                 waited_us = max(waited_us, timeout_us + TIMEOUT_SPREAD_US)
         return self.waiting_since + waited_us
 

@@ -25,7 +25,7 @@ from quorate.proxy.core.execution import DisconnectError, Exchange, Pause
 from quorate.proxy.core.jobs.rules import OutagePolicy
 from quorate.proxy.core.late_messages import is_message
 from quorate.proxy.core.links import describe_refusal
-from quorate.proxy.core.pipeline import OUT_OF_MEMORY, OUTAGE, Rejection
+from quorate.proxy.core.pipeline import OUT_OF_MEMORY, OUTAGE, RESENT, Rejection
 from quorate.wire.resp_reply import encode_error
 
 MAX_DISCARDING_US = 10_000_000
@@ -57,10 +57,14 @@ def fail_run(
     client: ProxyClient, failure: Exception, commands: list[Words], *, is_write: bool
 ) -> list[bytes]:
     """Returns the replies for a run whose request has failed. A read never gets a write's error."""
-    error = _error_for(client, failure, is_write=is_write)
+    try:
+        error = _error_for(client, failure, is_write=is_write)
+    except DisconnectError:
+        client.count_dropped(commands)
+        raise
     for_read = _FOR_READ.get(error, error)
     replies = [error if handling_of(each) is _WRITE else for_read for each in commands]
-    if error == NOT_EXECUTED and client.pipeline.defers_messages:
+    if error == NOT_EXECUTED:
         for position, command in enumerate(commands):
             if is_message(command) and client.defer_message(command):
                 replies[position] = UNKNOWN
@@ -128,10 +132,10 @@ def reject_waiting(client: ProxyClient, rejection: Rejection) -> list[bytes]:
     source, counters = client.input, client.shared.counters
     for_write, for_read, reason = rejection
     replies: list[bytes] = []
-    defers_messages, deferred = client.pipeline.defers_messages, 0
+    is_resend, deferred = rejection is RESENT, 0
     while source.waiting and (handling := handling_of(source.first)) is not _ALONE:
         command = source.take()
-        if defers_messages and is_message(command) and client.defer_message(command):
+        if is_message(command) and not is_resend and client.defer_message(command):
             replies.append(UNKNOWN)
             deferred += 1
         elif handling is _WRITE or (handling is _BLOCKING and command[0].upper() != b"XREAD"):

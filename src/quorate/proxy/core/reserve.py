@@ -38,7 +38,9 @@ def retry_in_reserve(
         transaction = [b"QUORATE.EXEC", b"0", *flatten_commands(commands)]
     else:
         return replies
-    if not (key := client.shared.jobs.key_of_follow_up(commands)):
+    if not (
+        key := client.shared.jobs.key_of_follow_up(commands, is_worker=client.habits.is_worker)
+    ):
         return replies
     take = [[b"RPUSH", key + _SCRATCH, b"1"], [b"LREM", key + _SCRATCH, b"1", b"1"]]
     request = client.request([transaction + flatten_commands(take)], IN_SESSION)

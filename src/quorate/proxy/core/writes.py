@@ -8,7 +8,7 @@ outage, a write also waits for its connection's `late_messages`.
 from collections.abc import Callable
 from typing import Final
 
-from quorate.client.core.errors import OutcomeUnknownError
+from quorate.client.core.errors import OutcomeUnknownError, is_error
 from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import (
@@ -58,13 +58,14 @@ def send_write(
     if client.backlog is not None or client.shared.subscribing:
         yield from _wait_for_earlier_work(client, commands)
     if client.pin is not None and not (yield from track_reads(client, commands)):
-        repeat = Repeat.NEVER  # routes the write to the pinned link
+        # `NEVER` routes the write to the pinned link, but a message must survive that link's node.
+        repeat = IN_SESSION if any(map(is_message, run)) else Repeat.NEVER
     request = _request_for(client, run, commands, repeat)
     if generation is not None:
         request.generation = generation
     try:
         replies: list[RawReply] = yield from client.links.sender.send(request)
-        if client.habits.is_worker and repeat is IN_SESSION:
+        if repeat is IN_SESSION and (client.habits.is_worker or is_error(replies[0].value)):
             client.shared.jobs.observe_reply(run[0], replies[0].data)
             replies = yield from retry_in_reserve(client, run, commands, replies)
     except NoRouteError, OutcomeUnknownError:
@@ -147,7 +148,11 @@ def _wait_for_earlier_work(client: ProxyClient, writes: list[Words]) -> Exchange
     if (backlog := client.backlog) is not None:
         if has_message and backlog.sessions:
             client.shared.late_messages.start(backlog)
-        yield from _wait_while(client, lambda: backlog.is_running, backlog.finished)
+        try:
+            yield from _wait_while(client, lambda: backlog.is_running, backlog.finished)
+        except GeneratorExit:  # the client has left
+            client.count_dropped(writes)
+            raise
     if has_message:
         yield from _wait_for_subscriptions(client)
 

@@ -50,6 +50,8 @@ async def why_not_served(
 async def reaches(address: str, listened: Sequence[str]) -> bool:
     """Whether a connection to an address would arrive at one of this machine's listen addresses."""
     port = parse_address(address).port
+    if parse_address(address).is_wildcard:  # a connection to it goes to the loopback interface
+        address = f"localhost:{port}"
     if not (listened := [each for each in listened if parse_address(each).port == port]):
         return False  # without a DNS lookup
     targets = [each for each in await resolved([address]) if is_own(each)]

@@ -36,7 +36,7 @@ from quorate.proxy.core.jobs.rules import (
 )
 
 MAX_RUNNING_TASKS = 20_000
-_MAX_STATE_BYTES: Final = 2 * MAX_RESERVED_RESULT_BYTES  # with the task's ids and other fields
+_MAX_STATE_BYTES: Final = 16 * 1024  # with the traceback, and the ids of the tasks that it has sent
 _RESENDS = 3
 _MAX_KEY_BYTES: Final = 256
 
@@ -124,8 +124,13 @@ class CeleryRules(JobRules):
         is_list_write = name in {b"LPUSH", b"LTRIM", b"PEXPIRE"} and len(command) > 2
         return is_list_write and command[1].endswith(_WAKE)
 
-    def key_of_follow_up(self, commands: list[Words]) -> bytes:
-        """Only the call stack tells a chain's next task from one that a task's own code sends."""
+    def key_of_follow_up(self, commands: list[Words], *, is_worker: bool) -> bytes:
+        """Only the call stack tells a chain's next task from one that a task's own code sends.
+
+        A worker may store a chord's size before anything has revealed whose connection that is.
+        """
+        if not is_worker and not (self._has_workers and all(map(_stores_chord_size, commands))):
+            return b""
         for command in commands:
             name = command[0].upper()
             if len(command) < 3 or not (
@@ -200,6 +205,10 @@ def _fetches_by_script(name: bytes, command: Words) -> bool:
     return command[3].endswith(b"unacked") and not any(map(_is_reply_queue, lists))
 
 
+def _stores_chord_size(command: Words) -> bool:
+    return len(command) > 2 and command[1].endswith(b".s") and bool(_is_chord_key(command[1]))
+
+
 def _follows_task(name: bytes, command: Words) -> bool:
     """Whether a command sends a task for a running one, or stores a small result."""
     if _sends_task(name, command):
@@ -208,7 +217,7 @@ def _follows_task(name: bytes, command: Words) -> bool:
         return True
     key = _key_of(name, command)
     if _is_chord_key(key):
-        return max(map(len, command)) <= _MAX_STATE_BYTES
+        return max(map(len, command)) <= 2 * MAX_RESERVED_RESULT_BYTES  # with its ids
     if not _task_of(key) or len(state := command[-1]) > _MAX_STATE_BYTES:
         return False
     result = _result_in(state)

@@ -50,8 +50,8 @@ class JobLibraries:
         name = command[0].upper()
         return any(rules.wakes_workers(name, command) for rules in self.rules_for(name))
 
-    def key_of_follow_up(self, commands: list[Words]) -> bytes:
-        return max([rules.key_of_follow_up(commands) for rules in self._all])
+    def key_of_follow_up(self, commands: list[Words], *, is_worker: bool) -> bytes:
+        return max([rules.key_of_follow_up(commands, is_worker=is_worker) for rules in self._all])
 
     def without_jobs(self, command: Words) -> Words:
         name = command[0].upper()

@@ -89,8 +89,8 @@ class JobRules:
         """Whether a write only announces the job before it, so that its repetition is harmless."""
         return False
 
-    def key_of_follow_up(self, commands: list[Words]) -> bytes:
-        """Returns a key of a worker's writes if they may use a full cluster's reserve, else b"".
+    def key_of_follow_up(self, commands: list[Words], *, is_worker: bool) -> bytes:
+        """Returns a key of these writes if they may use a full cluster's reserve, else b"".
 
         Such writes finish work that the cluster has already accepted.
         """
