@@ -30,7 +30,7 @@ STREAM = "XGROUP CREATE s g 0 MKSTREAM; XADD s 1-0 f v; XADD s 2-0 f v"
 class Mortal:
     """A proxy with real journal files, in virtual time. It stands in for the `Rig` of a client."""
 
-    def __init__(self, rig, directory, *, ahead_us=0):
+    def __init__(self, rig, directory, *, ahead_us=0, address="127.0.0.1:6379"):
         self.scheduler, self.until = rig.scheduler, rig.until
         clock = ServerClock(rig.scheduler, start=rig.scheduler.now + ahead_us)
         self._process = process = ClientProcess(rig.scheduler, clock, rig.cluster.dial)
@@ -39,7 +39,7 @@ class Mortal:
         links = SimulatedClientLinks(route, dial=process.dial, timers=process, rng=rng)
         links.mishaps = 0
         self.host = SimulatedProxyHost(links, process)
-        self._files, self._locked = JournalFiles(directory, self.host.warn), []
+        self._files, self._locked = JournalFiles(directory, [address], self.host.warn), []
         self.proxy = RedisProxy(self.host, route, rng, ProxySettings(), self)
         rig.run(0)
 
@@ -194,7 +194,7 @@ def test_recovery_that_reaches_no_node_does_not_delay_a_stop(rig, start):
 def test_journal_of_another_version_is_left_for_that_version(rig, start, tmp_path):
     take_and_die(rig, start(), "RPOP l", "RPUSH l a")
     (journal,) = tmp_path.glob("journals/*")
-    journal.write_bytes(data := journal.read_bytes().replace(b"journal 1", b"journal 2"))
+    journal.write_bytes(data := journal.read_bytes().replace(b"journal 2", b"journal 3"))
     assert start().counts() == [0, 0, 0]
     assert journal.read_bytes() == data
 
@@ -317,7 +317,7 @@ def test_recovery_continues_after_the_leader_has_lost_its_majority(tmp_path, ste
 
 def test_newer_entry_counts_if_a_kill_has_left_both(tmp_path):
     """A reply that does not fit into its record's block gets a second entry."""
-    files, reply = JournalFiles(tmp_path / "journals", print), b"$2000\r\n%b\r\n" % bytes(2000)
+    files, reply = JournalFiles(tmp_path / "journals", [], print), b"$2000\r\n%b\r\n" % bytes(2000)
     file = files.create()
     journal = Journal(types.SimpleNamespace(create=lambda: file), ClusterPin(), ProxyCounters())
     record = journal.new_record([b"LPOP", b"l"], b"default", 0, 2)

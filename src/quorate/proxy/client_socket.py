@@ -5,6 +5,7 @@ import os
 import socket
 from collections import deque
 from collections.abc import Callable
+from itertools import islice
 from typing import Final, cast
 
 from quorate.protocol.addresses import unix_address
@@ -13,15 +14,18 @@ from quorate.proxy.succession import ADDRESSES_RELEASED, SUCCESSOR_REQUEST
 from quorate.server.clients.connection import LINGER_S
 from quorate.server.ports.listening import shown_address
 
-# Larger than the transport's 64 KiB high-water mark, so that `resume_writing` is called later.
 _PIECE_BYTES: Final = 128 * 1024
+"""A piece stays in memory until its last byte is sent, so large output is split."""
+_MAX_PIECES_PER_WRITE: Final = 512
 
 
 class ProxySocket(asyncio.Protocol):
     """The `ClientSocket` of one client.
 
-    A transport keeps a whole write in memory until its last byte is sent, so large writes are split
-    into pieces.
+    A transport reports when its buffer is empty, but not how much it had sent before a reset. The
+    core has to know that, to tell a delivered job from an undelivered one. So the socket writes
+    queued output itself. If the kernel is full, it gives the transport a single byte, only to learn
+    when there is room again.
 
     Args:
         release_addresses: called when a new proxy asks for this proxy's listen addresses. Returns
@@ -33,10 +37,10 @@ class ProxySocket(asyncio.Protocol):
         self._release_addresses = release_addresses
         self._has_input_ended = False
         self._is_finished = False
-        self._has_closed = False
-        self._pieces: deque[bytes] = deque()
+        self._is_stalled = False  # whether all output is queued until `resume_writing`
+        self._pieces: deque[bytes | memoryview] = deque()
         self._pieces_bytes = 0
-        self._unsent_bytes = 0  # as last counted, plus what was to be sent since
+        self._transport_bytes = 0  # as last counted, plus what was written since
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop has another class
@@ -62,11 +66,12 @@ class ProxySocket(asyncio.Protocol):
             self.abort()
         else:
             self._client.input_ended()
-        if self._is_finished:
-            self._close()
+        if self._is_finished and not self._is_stalled:
+            self._transport.close()
         return True
 
     def resume_writing(self) -> None:
+        self.unsent_bytes()  # before a reset can empty the transport
         asyncio.get_running_loop().call_soon(self._resume)
 
     def _resume(self) -> None:
@@ -75,76 +80,80 @@ class ProxySocket(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
         self._pieces.clear()
-        self._pieces_bytes = 0
         self._client.disconnected()
 
     def send(self, data: bytes) -> None:
-        self._unsent_bytes += len(data)
-        if self._pieces or len(data) > _PIECE_BYTES:
+        if self._is_stalled or len(data) > _PIECE_BYTES:
             begins = range(0, len(data), _PIECE_BYTES)
-            self._pieces += [data[begin : begin + _PIECE_BYTES] for begin in begins]
-            self._pieces_bytes += len(data)
-            self._write_pieces()
+            self.send_now([data[begin : begin + _PIECE_BYTES] for begin in begins])
         else:
             self._write(data)
 
-    def send_now(self, data: bytes) -> None:
-        """Bypasses the transport, since uvloop would write only after all other callbacks."""
-        if not (self._transport.is_closing() or self.unsent_bytes()):
-            try:
-                written = os.write(self._descriptor, data)
-                data = data[written:]
-            except OSError:  # the transport waits for room, or reports the error
-                pass
-        if data:
-            if not self._transport.is_closing():
-                self._transport.set_write_buffer_limits(0)  # to learn when the last byte has left
-            self.send(data)
+    def send_now(self, parts: list[bytes]) -> None:
+        self._pieces += parts
+        for part in parts:
+            self._pieces_bytes += len(part)
+        if not self._is_stalled:
+            self._write_pieces()
 
     def _write_pieces(self) -> None:
-        while self._pieces and (
-            self._is_finished or self._transport.get_write_buffer_size() < _PIECE_BYTES
-        ):
-            self._pieces_bytes -= len(self._pieces[0])
-            self._write(self._pieces.popleft())
+        transport = self._transport
+        while (unsent := self.unsent_bytes()) and not self._transport_bytes:
+            if transport.is_closing():
+                return
+            pieces = list(islice(self._pieces, _MAX_PIECES_PER_WRITE))
+            try:
+                written = os.writev(self._descriptor, pieces)
+            except OSError:  # the transport waits for room, or reports the error
+                written = 0
+            self._remove(written)
+            if written == unsent:
+                unsent = 0
+                break
+            if written < sum(map(len, pieces)):
+                self._write(bytes(self._pieces[0][:1]))
+                self._remove(1)
+        self._is_stalled = unsent > 0
+        if self._is_stalled and not transport.is_closing():
+            transport.set_write_buffer_limits(0)
+        elif self._is_finished:
+            self._close_gracefully()
+
+    def _remove(self, size: int) -> None:
+        self._pieces_bytes -= size
+        while size:
+            piece = self._pieces.popleft()
+            if size < len(piece):
+                self._pieces.appendleft(memoryview(piece)[size:])
+                return
+            size -= len(piece)
 
     def _write(self, data: bytes) -> None:
+        self._transport_bytes += len(data)
         if not self._transport.is_closing():  # uvloop would raise a RuntimeError
             self._transport.write(data)
 
     def unsent_bytes(self) -> int:
-        """What a broken connection has dropped stays unsent, so that its job is put back."""
-        if self._has_closed or not self._transport.is_closing():
-            self._unsent_bytes = self._pieces_bytes + self._transport.get_write_buffer_size()
-        return self._unsent_bytes
+        if not self._transport.is_closing():
+            self._transport_bytes = self._transport.get_write_buffer_size()
+        return self._pieces_bytes + self._transport_bytes
 
     def set_reading(self, *, reads: bool) -> None:
         if not self._transport.is_closing():
             (self._transport.resume_reading if reads else self._transport.pause_reading)()
 
     def finish(self) -> None:
-        """Closes gracefully, discarding input for a while first.
-
-        Closing with unread input would cause a TCP reset, which drops replies.
-        """
         self._is_finished = True
-        self._write_pieces()
-        if self._transport.is_closing():
-            return
+        if not self._is_stalled:
+            self._write_pieces()
+
+    def _close_gracefully(self) -> None:
+        """Discards input for a while. Closing with unread input would cause a TCP reset."""
         if self._has_input_ended:
-            self._close()
-        else:
+            self._transport.close()
+        elif not self._transport.is_closing():
             self._transport.write_eof()
-            self._linger()
-
-    def _linger(self) -> None:
-        if not self._transport.is_closing():
-            then = self._linger if self.unsent_bytes() else self._close
-            asyncio.get_running_loop().call_later(LINGER_S, then)
-
-    def _close(self) -> None:
-        self._has_closed |= not self._transport.is_closing()
-        self._transport.close()
+            asyncio.get_running_loop().call_later(LINGER_S, self._transport.close)
 
     def abort(self) -> None:
         self._transport.abort()

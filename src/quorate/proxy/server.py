@@ -56,6 +56,7 @@ from quorate.server.ports.listening import (
     UnixSocketSettings,
     listen,
 )
+from quorate.server.ports.reachability import resolved
 from quorate.server.process.signals import handle_signals, notify_systemd
 from quorate.server.web.http_connection import HttpError, HttpRequest, HttpResponse, text_response
 from quorate.server.web.port import serving_http
@@ -102,7 +103,11 @@ def run_proxy(config: ProxyConfig) -> bool:
 
 
 async def _serve(config: ProxyConfig) -> bool:
-    return await _ProxyServer(config).run()  # its core starts timers, so it needs a running loop
+    paths = [] if config.unix_socket is None else [config.unix_socket.path]
+    addresses = [*await resolved(config.listen), *paths]
+    return await _ProxyServer(
+        config, addresses
+    ).run()  # its core starts timers, so it needs a running loop
 
 
 class _Stage(enum.Enum):
@@ -116,7 +121,7 @@ class _ProxyServer:
 
     now = staticmethod(monotonic_us)
 
-    def __init__(self, config: ProxyConfig) -> None:
+    def __init__(self, config: ProxyConfig, addresses: list[str]) -> None:
         self._config = config
         outages = OutageWatch(port_example=f"--servers 127.0.0.1:{DEFAULT_PORT}")
         self._cluster = KnownCluster(config.servers, outages=outages, read_date_ms=wall_clock_ms)
@@ -125,7 +130,7 @@ class _ProxyServer:
         self._certificates = Certificates(config.access.tls, config.tls_files)
         self._dialer = CertifiedDialer(self._certificates, route.settings.connect_timeout_us)
         settings = _fit_open_files(config.settings)
-        journals = JournalFiles(default_directory(), self.warn)
+        journals = JournalFiles(default_directory(), addresses, self.warn)
         self._proxy = RedisProxy(self, route, random.SystemRandom(), settings, journals)
         self._client_listeners = contextlib.ExitStack()
         self._http_listeners = contextlib.ExitStack()

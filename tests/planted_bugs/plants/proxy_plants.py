@@ -10,7 +10,9 @@ from quorate.proxy.core.invalidations import ClientInvalidations
 from quorate.proxy.core.late_messages import LateMessages, is_message
 from quorate.proxy.core.pipeline import Pipeline
 from quorate.proxy.core.recovery import Recovery
-from quorate.proxy.core.undelivered import Undelivered
+from quorate.proxy.core.takes import kinds
+from quorate.proxy.core.takes.deliveries import Deliveries
+from quorate.proxy.core.takes.stream_entries import StreamEntries
 from quorate.verification.swarm.workloads.proxy_host import ProxyProcess
 
 
@@ -28,8 +30,12 @@ def write_sent_again_at_its_timeout(patches):
     patches.setattr(ProxyClient, "note_unanswered", retrying)
 
 
+def _forget_takes(deliveries):
+    deliveries.current = []
+
+
 def pop_of_a_client_that_left_is_dropped(patches):
-    patches.setattr(ProxyClient, "_put_back", lambda *_: None)
+    patches.setattr(Deliveries, "abandon", _forget_takes)
 
 
 def each_reply_restarts_the_timeout_of_go_redis(patches):
@@ -84,11 +90,12 @@ def short_take_is_answered_at_once(patches):
 
 
 def undelivered_move_is_not_undone(patches):
-    patches.setattr(Undelivered, "undo", lambda *_: None)
+    for kind in kinds._MOVE, kinds._BLOCKING_MOVE:
+        patches.setattr(kind, "undo", lambda *_: None)
 
 
 def undelivered_entries_are_forgotten(patches):
-    patches.setattr(Undelivered, "_keep_entries", lambda *_: None)
+    patches.setattr(StreamEntries, "keep", lambda *_: None)
 
 
 def _skip_resolving(patches, *, put_backs):

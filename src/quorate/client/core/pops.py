@@ -3,7 +3,8 @@
 The reply to a pop is the only copy of the removed elements. They would be lost if the caller
 stopped waiting, for example after a timeout or cancellation. So the core still finds out the
 outcome, and puts the elements back. Such a *put-back* has no time limit. It fails, with a warning,
-only if the cluster rejects the request or no longer has the pop's reply.
+only if the cluster rejects the request or no longer has the pop's reply. In a full cluster, it
+waits for room.
 """
 
 from collections.abc import Sequence
@@ -17,15 +18,47 @@ POPS = frozenset(
     """.split()
 )
 ATTEMPT = b"QUORATE.ATTEMPT"
+TRANSACTION = b"QUORATE.EXEC"
+
+
+def is_pop(command: Sequence[bytes]) -> bool:
+    """Whether a command is a pop, or a transaction that only pops."""
+    return bool(_pops_in(command)) if command[0] == TRANSACTION else command[0].upper() in POPS
+
+
+def _pops_in(transaction: Sequence[bytes]) -> list[Sequence[bytes]]:
+    """Returns a transaction's commands if all of them are pops, and otherwise none."""
+    if len(transaction) < 2 or not transaction[1].isdigit():  # it may span several databases
+        return []
+    pops, at = [], 2 + 3 * int(transaction[1])  # each watched key has three words
+    while at + 1 < len(transaction) and transaction[at + 1].upper() in POPS:
+        if not transaction[at].isdigit():
+            return []
+        pops.append(transaction[at + 1 : at + 1 + int(transaction[at])])
+        at += 1 + len(pops[-1])
+    return pops if at == len(transaction) else []
+
+
+def is_nothing(reply: object) -> bool:
+    """Whether the reply to a pop or another take certainly hands out no element."""
+    return reply is None or reply == [] or is_error(reply)
+
+
+def error_in(reply: object) -> object:
+    """Returns the error in the reply to a put-back, which may be a transaction; None if none."""
+    return next(filter(is_error, reply if isinstance(reply, list) else [reply]), None)
 
 
 def undo_of(command: Sequence[bytes], reply: Any) -> list[bytes] | None:
     """Returns the write that puts back what a command popped; None if it popped nothing."""
     if command[0] == ATTEMPT:
         command = command[2:]
-    name = command[0].upper()
-    if name not in POPS or reply in (None, []) or is_error(reply):
+    if not is_pop(command) or is_nothing(reply):
         return None
+    if (name := command[0].upper()) == TRANSACTION:
+        undos = [*filter(None, map(undo_of, _pops_in(command), reply, strict=False))]
+        words = [word for undo in reversed(undos) for word in (b"%d" % len(undo), *undo)]
+        return [TRANSACTION, b"0", *words] if undos else None
     if name.endswith(b"MPOP"):
         key, taken = reply
     elif name.startswith(b"B"):

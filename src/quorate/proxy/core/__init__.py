@@ -9,8 +9,7 @@ changes only in its own methods.
 `commands` decides how each command is executed, with the help of `writes`, `transactions`,
 `blocking`, `logins`, `client_commands`, `pool_checks`, `caches`, `asking`, `reserve` and
 `rejections`. Requests reach the nodes through `links`, `checks` and `pinned`. `waiters`,
-`undelivered`, `late_messages` and the rules for `jobs` are shared by all clients. The `journal`
-records the takes in flight, for the next proxy's `recovery`.
+`late_messages` and the rules for `jobs` are shared by all clients. `takes` owns the jobs in flight.
 
 **Links.** Each request goes to the cluster over one of four kinds of link:
 

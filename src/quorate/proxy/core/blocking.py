@@ -15,6 +15,7 @@ from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE
 from quorate.proxy.core.caches import cover_blocking_read
 from quorate.proxy.core.client import Phase, ProxyClient
 from quorate.proxy.core.execution import DisconnectError, Exchange, LinkCall, Pause
+from quorate.proxy.core.writes import redeliver
 from quorate.raft.deadlines import earliest
 from quorate.wire.resp_reply import encode_null_array
 
@@ -34,7 +35,7 @@ def execute_blocking(client: ProxyClient, words: Words) -> Exchange[bytes]:
         reply = yield from _BlockedCall(client, command).execute()
     except UnblockedError as unblocked:
         return unblocked.reply
-    if client.links.sender.pops and reply != encode_null_array(client.protocol):
+    if client.deliveries.answered:
         now = client.now()
         if (until := client.pipeline.safe_time_for(command, now)) > now:
             yield Pause(until)  # if the client leaves meanwhile, its take is put back
@@ -53,24 +54,23 @@ class _BlockedCall:
 
     def execute(self) -> Exchange[bytes]:
         client, words = self._client, self._command.words
-        sender, undelivered = client.links.sender, client.shared.undelivered
+        takes = client.shared.takes
         if client.pipeline.has_written:
             client.shared.keep_alive(client)
         if self._command.is_read:
             cover_blocking_read(client, words)
-        while undelivered.guards([words]) and not self._has_passed(self._deadline):
+        while takes.guards([words]) and not self._has_passed(self._deadline):
             yield from self._check_phase()
-            _unless_unblocked((yield Pause(self._deadline, undelivered.settled, blocks=True)))
-        if undelivered.entries:
+            _unless_unblocked((yield Pause(self._deadline, takes.settled, blocks=True)))
+        if client.shared.returns.entries.missed:
             yield from self._check_phase()
-            missed = yield from undelivered.redeliver(sender, words, client.protocol)
+            missed = yield from redeliver(client, words)
             if missed is not None:
                 return missed
         requests = client.links.blocking.execute(self._command)
         try:
             request = next(requests)
             while True:
-                client.links.take_pops()  # any earlier take has found nothing
                 request.reply_room = client.shared.settings.max_buffer_bytes
                 send = self._take if request.slice_at is None else self._wait
                 request = requests.send((yield from send(request)))
@@ -82,7 +82,7 @@ class _BlockedCall:
 
     def _take(self, request: LinkRequest) -> Exchange[object]:
         client = self._client
-        client.shared.undelivered.track(request)
+        client.deliveries.track(request)
         if not client.links.is_own_link_connected:
             return (yield from self._connect_and_send(request))
         yield from self._check_phase()

@@ -28,6 +28,7 @@ from quorate.proxy.core.input import CHUNK_BYTES, ClientInput
 from quorate.proxy.core.links import ProxyHost
 from quorate.proxy.core.output import ClientOutput
 from quorate.proxy.core.pipeline import OUT_OF_MEMORY, Pipeline
+from quorate.proxy.core.takes.deliveries import Deliveries
 from quorate.wire.resp_limits import MIB
 
 UNCOUNTED_BYTES: Final = 1024
@@ -100,6 +101,7 @@ class ClientBuffers:
         execution: ClientExecution,
         links: ClientLinks,
         output: ClientOutput,
+        deliveries: Deliveries,
     ) -> None:
         self.size = 0
         self._host = host
@@ -111,6 +113,7 @@ class ClientBuffers:
         self._execution = execution
         self._links = links
         self._output = output
+        self._deliveries = deliveries
         self._uncounted_bytes = 0
         self._is_discard_scheduled = False
 
@@ -170,6 +173,9 @@ class ClientBuffers:
     def count(self) -> None:
         size = self._output.count_buffers() + self._input.buffered_bytes
         size += self._context.transaction.size + self._links.count_replies(self._execution.request)
+        if self._execution.request is None:  # else its replies include those of the takes
+            for take in self._deliveries.current:
+                size += len(take.reply)
         self._limit.note_growth(size - self.size)
         self.size, self._uncounted_bytes = size, 0
 

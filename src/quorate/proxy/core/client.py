@@ -57,7 +57,9 @@ from quorate.proxy.core.pipeline import RESENT, Pipeline
 from quorate.proxy.core.recovery import Recovery
 from quorate.proxy.core.resends import ExpectedResends, FirstWrites
 from quorate.proxy.core.settings import ProxySettings
-from quorate.proxy.core.undelivered import Undelivered
+from quorate.proxy.core.takes.deliveries import Deliveries
+from quorate.proxy.core.takes.kinds import Kinds
+from quorate.proxy.core.takes.returns import Returns
 from quorate.proxy.core.waiters import Waiters
 from quorate.raft.deadlines import earliest
 from quorate.wire.resp_reply import RespVersion, encode_error
@@ -106,8 +108,10 @@ class ProxyClients:
         self.waiters = Waiters(host, self.links)
         self.jobs = JobLibraries()
         journal = None if journals is None else Journal(journals, route.pin, self.counters)
-        self.undelivered = Undelivered(host, self.links, self.jobs, journal)
-        self.recovery = Recovery(host, self.links, self.undelivered, self.counters, journals)
+        self.kinds = Kinds(self.jobs)
+        self.returns = Returns(host, self.links, journal)
+        self.takes = self.returns.takes
+        self.recovery = Recovery(host, self.links, self.takes, self.kinds, self.counters, journals)
         self.parser = Parser(COMMAND_TABLE, HIGHEST_LIMITS)  # each node enforces its own
         self.parser.set_level(max(each.level for each in COMMAND_TABLE.commands.values()))
         self.resends = ExpectedResends(host, self.links, self.jobs)
@@ -200,13 +204,12 @@ class ProxyClient:
     """One connection to the proxy.
 
     Commands move from `input` through `execution` to `output`. `runs` groups them, `pipeline` gives
-    them their deadlines, and `links` takes their requests to the cluster. Each part changes only
-    its own state, and this class changes only `phase`.
+    them their deadlines, `links` takes their requests to the cluster, and `deliveries` follows
+    their jobs. Each part changes only its own state, and this class changes only `phase`.
 
     Invariants:
 
     * One execution runs at a time, so replies have the order of their commands.
-    * A popped element is passed to the socket or to `ProxyClients.undelivered`, never to both.
     * Once a pipeline has written, the proxy closes the connection only after answering it. The
       exceptions are a lack of memory for its replies, a protocol error and `CLIENT KILL`.
     """
@@ -233,7 +236,10 @@ class ProxyClient:
         self.output = ClientOutput(socket)
         self.pipeline = Pipeline(shared.settings.timeout_us, self.habits, self.input)
         self.execution = ClientExecution(host, self)
-        self.runs = RunBuilder(self, self.input, self.context, self.links, shared.undelivered)
+        self.deliveries = Deliveries(self.output, shared.takes, shared.kinds)
+        self.runs = RunBuilder(
+            self, self.input, self.context, self.links, shared.kinds, shared.returns
+        )
         self.buffers = ClientBuffers(
             host,
             shared.buffers,
@@ -244,6 +250,7 @@ class ProxyClient:
             execution=self.execution,
             links=self.links,
             output=self.output,
+            deliveries=self.deliveries,
         )
         self._invalidations: ClientInvalidations | None = None  # most clients never need it
         self.backlog: Backlog | None = None
@@ -400,7 +407,7 @@ class ProxyClient:
 
     def advance(self) -> None:
         """Executes waiting commands. Also call this when the socket has sent most of its buffer."""
-        self.output.close_sent_records()
+        self.output.report_accepted()
         if self.execution.is_idle and self.input.waiting:  # they waited for the client to read
             self.pipeline.restart_timeout(self.now())
         self._execute()
@@ -411,7 +418,7 @@ class ProxyClient:
         self._enter(_LEFT)
         # A client that closes without reading its replies resets the connection.
         is_unread = self.output.unsent_bytes > 0 or not self.output.is_connected
-        self._recover_held_takes()
+        self.deliveries.withdraw_unflushed(was_waiting=self._may_have_timed_out)
         self.links.limit_outages(LEFT_OUTAGE_US, request := self.execution.request)
         is_waiting = not self.execution.is_idle
         if self.execution.is_blocked or (is_waiting and self._waited_us >= TIMED_OUT_AFTER_US):
@@ -421,18 +428,9 @@ class ProxyClient:
         self._execute()
         self._limit_wait_after_leaving()
 
-    def _recover_held_takes(self) -> None:
-        """Puts back the elements in the replies that were held back while closing."""
-        held = self.output.unflushed_pops
-        has_timed_out = self.now() - self.pipeline.began_at >= TIMED_OUT_AFTER_US
-        if held and (has_timed_out or any(map(self.shared.undelivered.needs_reader, held))):
-            self._put_back(self.output.withdraw())
-
     def disconnected(self) -> None:
-        if self.output.may_lose_at_disconnect:
-            outages = self.shared.links.route.cluster.outages
-            outages.note_lost_element(f"the client {self.addresses[0]} left with unsent replies")
-        self._put_back(self.output.note_disconnect())
+        self.output.note_disconnect()
+        self.deliveries.note_disconnect(was_waiting=self._may_have_timed_out)
         self.input_ended()
         self._execute()
 
@@ -440,11 +438,14 @@ class ProxyClient:
     def _waited_us(self) -> int:
         return self.now() - self.pipeline.waiting_since
 
+    @property
+    def _may_have_timed_out(self) -> bool:
+        return self.now() - self.pipeline.began_at >= TIMED_OUT_AFTER_US
+
     def _expect_resend(self, request: LinkRequest | None) -> None:
         """Remembers the writes of a client that has left without its replies, if it timed out."""
         pipeline, writes = self.pipeline, self.pipeline.first_writes
-        has_timed_out = self.now() - pipeline.began_at >= TIMED_OUT_AFTER_US
-        if writes is None or not (has_timed_out or pipeline.rejection is RESENT):
+        if writes is None or not (self._may_have_timed_out or pipeline.rejection is RESENT):
             return
         if pipeline.has_written or (request is not None and request.is_write):
             self.shared.counters.count_abandoned_write()
@@ -455,7 +456,7 @@ class ProxyClient:
     def is_exempt_from_resends(self, writes: FirstWrites) -> bool:
         """All workers send the same commands, and many of them exit after an error."""
         is_worker = self.habits.is_worker or self.habits.policy is WAIT
-        return is_worker or any(map(self.shared.undelivered.is_take, writes.commands))
+        return is_worker or self.shared.kinds.first_take(writes.commands) < len(writes.commands)
 
     def _limit_wait_after_leaving(self) -> None:
         """Limits the waits that `Sender.timeout_us` does not: pauses, and a pin's node search."""
@@ -507,7 +508,7 @@ class ProxyClient:
             self._release_writes()
         else:
             if source.error is not None:
-                self.output.add_replies([encode_error("ERR", str(source.error))], [])
+                self.output.add_replies([encode_error("ERR", str(source.error))])
             self.end()
         return has_commands
 
@@ -563,10 +564,9 @@ class ProxyClient:
         return bool(replies)
 
     def _add_replies(self, replies: list[bytes]) -> None:
-        output, pops = self.output, self.links.take_pops()
-        if pops and self._is_too_late(pops[-1]):
-            self._put_back(pops[::-1])
-            replies, pops = [UNKNOWN] * len(replies), []
+        output, deliveries = self.output, self.deliveries
+        if deliveries.current and self._is_too_late():
+            replies = [UNKNOWN] * len(replies)
             self.shared.counters.count_error(UNKNOWN, "late", len(replies))
         self.shared.counters.count_replies(replies)
         if self.links.has_written:
@@ -574,23 +574,20 @@ class ProxyClient:
         self.pipeline.note_replies(len(replies))
         if self.context.is_muted:
             self.context.note_muted_reply()
-            output.add_replies([], [])
-            for pop in pops:  # the client has asked not to receive them
-                for position in range(len(pop.commands)):
-                    pop.close_record(position)
-        elif self.phase is _LEFT and any(map(self.shared.undelivered.needs_reader, pops)):
-            output.discard_from_now_on()
-            self._put_back(pops)
+            deliveries.decline()
+            output.add_replies([])
+        elif deliveries.current:
+            self.buffers.note_bytes(deliveries.reply(replies, has_left=self.phase is _LEFT))
         else:
-            self.buffers.note_bytes(output.add_replies(replies, pops))
+            self.buffers.note_bytes(output.add_replies(replies))
         if self._invalidations is not None:
             self._invalidations.note_replies()
             self._use_up_caching()
 
-    def _is_too_late(self, take: LinkRequest) -> bool:
+    def _is_too_late(self) -> bool:
         """A request's deadline does not cover a stall of the proxy, or a wait for invalidations."""
-        deadline = self.pipeline.take_deadline(take.commands[0])
-        return deadline is not None and self.now() > deadline
+        deadline = self.pipeline.take_deadline(self.deliveries.current[-1].command)
+        return deadline is not None and self.now() > deadline and bool(self.deliveries.answered)
 
     def _use_up_caching(self) -> None:
         """As in Redis, `CLIENT CACHING` outlasts only `CLIENT` commands and an open transaction."""
@@ -608,7 +605,7 @@ class ProxyClient:
         request.reply_room = request.reply_room or self.shared.settings.max_buffer_bytes
         is_write = request.repeat is not FREELY
         deadline = self.pipeline.deadline(is_write=is_write)
-        if request.has_pops:
+        if request.records is not None:
             deadline = earliest(deadline, self.pipeline.take_deadline(request.commands[0]))
         call = LinkCall(link, request, deadline)
         if (pin := links.pin) is not None:
@@ -621,8 +618,8 @@ class ProxyClient:
         link, request = call.link, call.request
         if isinstance(link, Pin) or request.repeat is not IN_SESSION:
             return
-        if request.has_pops or request.is_put_back:
-            self.shared.undelivered.resolve(link, request)
+        if request.is_put_back:
+            self.shared.returns.follow(request)
         note = partial(self.shared.late_messages.note_unanswered, self._own_backlog(), request)
         if self.phase is _ENDED:
             link.post(lambda _core, _now: note())  # the link has yet to abandon the request
@@ -650,10 +647,6 @@ class ProxyClient:
     def _own_backlog(self) -> Backlog:
         self.backlog = self.backlog or Backlog()
         return self.backlog
-
-    def _put_back(self, pops: list[LinkRequest]) -> None:
-        for request in pops:
-            self.shared.undelivered.put_back(request)
 
     # ------------------------------------------------------------------ pinned link events
 
@@ -779,16 +772,13 @@ class ProxyClient:
         A write in flight is answered first, or the client would resend it.
         """
         request = self.execution.request
-        if killer is self or (request is not None and request.is_write and not request.has_pops):
+        if killer is self or (request is not None and request.is_write and not request.records):
             self.close_after_reply()
         else:
             self.abort()
 
     def close_for_memory(self, why: str) -> None:
         self.note_closing("memory", why)
-        if self.output.would_lose_elements:
-            outages = self.shared.links.route.cluster.outages
-            outages.note_lost_element(f"the client {self.addresses[0]} was closed for memory")
         self.abort()
 
     def end(self) -> None:
@@ -802,7 +792,7 @@ class ProxyClient:
         self.input.clear()
         self.execution.cancel()
         self.transaction.end()
-        self._put_back(self.links.take_pops())
+        self.deliveries.abandon()
         self.unpin()
         self.links.close()
         self.output.finish()
@@ -810,6 +800,7 @@ class ProxyClient:
 
     def abort(self) -> None:
         """Closes the connection at once."""
-        self._put_back(self.output.abort())
+        self.output.abort()
+        self.deliveries.note_disconnect(was_waiting=True)
         self.end()
         self._limit_buffers()

@@ -55,11 +55,6 @@ class ClientLinks:
         """Whether the current execution may have changed something, or may still do so."""
         return self.sender.has_written
 
-    def take_pops(self) -> list[LinkRequest]:
-        """Returns the current execution's answered takes, which the caller must now deliver."""
-        pops, self.sender.pops = self.sender.pops, []
-        return pops
-
     def limit_outages(self, timeout_us: int, current: LinkRequest | None) -> None:
         """Makes this and all later requests fail after an outage of this length."""
         self.sender.timeout_us = timeout_us
@@ -81,8 +76,6 @@ class ClientLinks:
     def count_replies(self, request: LinkRequest | None) -> int:
         """Returns the size of replies not yet added to the output, given the current request."""
         size = 0 if self.pin is None else self.pin.buffered_bytes
-        for pop in self.sender.pops:
-            size += reply_bytes(pop)
         if request is not None and request.replies:
             size += reply_bytes(request)
         if request is not None and request.is_private:

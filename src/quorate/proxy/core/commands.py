@@ -36,7 +36,7 @@ from quorate.proxy.core.handshakes import (
 from quorate.proxy.core.pipeline import Rejection
 from quorate.proxy.core.rejections import fail_command, fail_run, reject_discarded, reject_waiting
 from quorate.proxy.core.sentinel import sentinel
-from quorate.proxy.core.writes import reject_resend_early, send_write, wait_for_takes
+from quorate.proxy.core.writes import redeliver, reject_resend_early, send_write, wait_for_takes
 from quorate.wire.resp_reply import OK, encode_bulk, encode_error
 
 _OUT_OF_TIME_WARNING = (
@@ -118,10 +118,9 @@ def _run(client: ProxyClient, run: Run) -> Exchange[list[bytes]]:
         return run.with_own_replies([])
     answers: list[RawReply]
     try:
-        if not shared.undelivered.is_empty:
+        if not shared.returns.is_empty:
             yield from wait_for_takes(client, run.executed())
-            protocol = client.protocol
-            if missed := (yield from shared.undelivered.redeliver(sender, commands[0], protocol)):
+            if missed := (yield from redeliver(client, commands[0])):
                 return [missed]
         if shared.is_draining and len(commands) == 1:
             commands[0] = shared.jobs.without_jobs(commands[0])
@@ -135,8 +134,8 @@ def _run(client: ProxyClient, run: Run) -> Exchange[list[bytes]]:
         return run.with_own_replies(fail_run(client, failure, commands, is_write=run.is_write))
     if not client.context.is_admitted and not is_error(answers[0].value):
         client.context.admit()  # so that a later `MULTI` needs no node
-    if shared.undelivered.entries:
-        shared.undelivered.note_replies(sender.profile, commands, answers)
+    if shared.returns.entries.missed:
+        shared.returns.entries.note_replies(sender.profile, commands, answers)
     replies = run.encode(answers)
     client.runs.finish(run, replies, shared.buffers.backlog_bytes)
     is_one_pipeline = len(commands) > MAX_RUN_COMMANDS // 2  # too many for multiplexed threads

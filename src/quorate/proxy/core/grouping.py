@@ -23,7 +23,8 @@ from quorate.proxy.core.client_links import ClientLinks
 from quorate.proxy.core.context import ClientContext
 from quorate.proxy.core.input import ClientInput
 from quorate.proxy.core.open_transaction import reply_to_exec
-from quorate.proxy.core.undelivered import GROUP_READ, Undelivered
+from quorate.proxy.core.takes.kinds import GROUP_READ, Kinds
+from quorate.proxy.core.takes.returns import Returns
 from quorate.wire.resp_limits import RefusedRequest
 from quorate.wire.resp_reply import OK
 
@@ -99,14 +100,16 @@ class RunBuilder:
         source: ClientInput,
         context: ClientContext,
         links: ClientLinks,
-        undelivered: Undelivered,
+        kinds: Kinds,
+        returns: Returns,
     ) -> None:
         self._owner = owner
         self._input = source
         self._context = context
         self._transaction = context.transaction
         self._links = links
-        self._undelivered = undelivered
+        self._kinds = kinds
+        self._returns = returns
         self._max_commands = FIRST_RUN_COMMANDS
         self.max_scripts = FEW_SCRIPTS
         """The limit for the next run; read-only."""
@@ -172,13 +175,13 @@ class RunBuilder:
         """
         if self._links.pin is not None or self._context.is_muted:
             return False
-        return self._owner.has_time_to_write() and self._undelivered.is_empty
+        return self._owner.has_time_to_write() and self._returns.is_empty
 
     def _first_commands(self, room: BatchRoom, *, is_write: bool) -> Run:
         """Starts a run with at least one data command."""
         commands = self._peek(self._max_commands)
         end = end_of_batch(commands, 0, room, has_write=False) if is_write or self._may_mix() else 0
-        if not is_write and end and self._undelivered.first_take(commands) < end:
+        if not is_write and end and self._kinds.first_take(commands) < end:
             end = 0
         is_batch = is_write or end > 0
         if not is_batch:
@@ -186,7 +189,7 @@ class RunBuilder:
         del commands[max(1, end) :]
         if is_batch and self._links.tracking_pin is not None:
             _cut(commands, lambda command: not _is_write(command))
-        if not self._undelivered.is_empty:
+        if not self._returns.is_empty:
             first_name = commands[0][0].upper()
             _cut(commands, lambda command: GROUP_READ in {command[0].upper(), first_name})
         if is_batch and not is_write:
@@ -210,7 +213,7 @@ class RunBuilder:
             elif last_transaction is not None:
                 commands = self._peek(self._max_commands - len(run.commands))
                 end = end_of_batch(commands, 0, room, has_write=True)
-                end = min(end, self._undelivered.first_take(commands))
+                end = min(end, self._kinds.first_take(commands))
                 if not end or self._context.database is None:
                     return
                 self._owner.note_command(words, follows_write=True)

@@ -36,6 +36,7 @@ from quorate.client.core.errors import is_error
 from quorate.client.core.pipelines.batches import is_out_of_memory
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import Words
+from quorate.client.core.pops import is_nothing
 from quorate.proxy.core.counters import ProxyCounters
 
 GROWTH_BYTES: Final = 64 * 1024
@@ -50,6 +51,8 @@ class JournalFile(Protocol):
 
     is_original: bool
     """False for a copy, whose owner may be alive, and after a reboot, which may lose writes."""
+    is_predecessors: bool
+    """Whether its proxy has served one of this proxy's addresses, and so the same clients."""
 
     def read(self) -> bytes: ...
 
@@ -58,6 +61,9 @@ class JournalFile(Protocol):
 
     def grow(self, size: int) -> bool:
         """Appends zeros up to this size. Returns False if there is no room."""
+
+    def renew(self) -> bool:
+        """Keeps cleaners of old files away, or restores the file. Returns whether it exists."""
 
     def close(self, *, keep: bool) -> None:
         """Releases the lock. Deletes the file first, unless `keep` is set."""
@@ -101,7 +107,7 @@ def _content_of(frame: bytes) -> bytes:
 
 
 class Record:
-    """The `TakeRecord` of one take. It is *open* while it has an entry in the file."""
+    """What a successor needs to finish one take. It is *open* while it has an entry in the file."""
 
     def __init__(
         self,
@@ -112,7 +118,7 @@ class Record:
         protocol: int,
         command: Words,
     ) -> None:
-        self._journal = journal
+        self.journal = journal
         self.number = number
         self.user, self.database, self.protocol = user, database, protocol
         self.command = command
@@ -150,7 +156,7 @@ class Record:
         value = reply.value
         if self.has_taken and is_error(value) and is_out_of_memory(value):
             self.note_unsent(self.command)
-        elif self.has_taken or value is None or value == [] or is_error(value):
+        elif self.has_taken or is_nothing(value):
             self.close()
         else:
             self.has_taken, self.place = True, None
@@ -158,12 +164,12 @@ class Record:
             if block is None or used_bytes > block[1]:
                 self._write(reply.data, now)
             else:
-                self._journal.write(block[0] + self._used_bytes, _frame(reply.data))
+                self.journal.write(block[0] + self._used_bytes, _frame(reply.data))
                 self._used_bytes = used_bytes
 
     def _write(self, reply: bytes, now: int) -> None:
         """Replaces its entry in the file. Without room, the take proceeds unrecorded."""
-        journal, self.reply = self._journal, reply if self._is_inherited else b""
+        journal, self.reply = self.journal, reply if self._is_inherited else b""
         self.cluster, self.written_at = cluster_of(journal.pin), now
         entry = (
             self.number,
@@ -178,14 +184,15 @@ class Record:
             reply,
         )
         block = journal.add(frame := _frame(_encoder.encode(entry)))
-        if block is None and (self.block is not None or not self.has_taken):  # only once
+        is_new = self.block is None and not self.has_taken
+        if (is_new and journal.is_removed) or (block is None and (is_new or self.block)):
             journal.counters.count_takes(unjournaled=1)
         self.close()
         self.block, self._used_bytes = block, 1 + len(frame)
 
     def close(self) -> None:
         if self.block is not None:
-            self._journal.erase(self.block, self._used_bytes)
+            self.journal.erase(self.block, self._used_bytes)
             self.block = None
 
 
@@ -196,6 +203,9 @@ class Journal:
         self, directory: JournalDirectory, pin: ClusterPin, counters: ProxyCounters
     ) -> None:
         self.open_records = 0
+        self.is_predecessors = False
+        self.is_removed = False
+        """Whether its file was deleted, and could not be restored."""
         self._directory, self.pin, self.counters = directory, pin, counters
         self._file: JournalFile | None = None  # created for the first entry
         self._size = self._end = 0  # of the file, and of its blocks
@@ -209,7 +219,7 @@ class Journal:
     def load(self, file: JournalFile) -> list[Record]:
         """Continues in a dead proxy's file. Returns its open records, oldest first."""
         data, records = file.read(), dict[int, Record]()
-        self._file, self._size = file, len(data)
+        self._file, self._size, self.is_predecessors = file, len(data), file.is_predecessors
         while self._end < len(data):
             offset, size = self._end, 1 << data[self._end]
             if not _HEADER_BYTES < size <= len(data) - offset:
@@ -260,6 +270,9 @@ class Journal:
         file.write(offset, bytes([size.bit_length() - 1]))
         self._end = end
         return offset, size
+
+    def renew(self) -> None:
+        self.is_removed = self._file is not None and not self._file.renew()
 
     def close(self) -> None:
         """Releases the file, and deletes it if no record is open."""

@@ -138,7 +138,7 @@ class LateMessages:
 
     def _resolve(self, backlog: Backlog, write: LinkRequest) -> _Steps:
         generation = self._links.route.pin.generation
-        while LinkStage.IDLE < write.stage < LinkStage.ANSWERED:
+        while write.is_in_progress:
             yield None
         for position in reversed(range(len(write.commands))):
             if not is_message(command := write.commands[position]):

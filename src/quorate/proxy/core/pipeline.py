@@ -20,7 +20,6 @@ from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import FEW_SCRIPTS, MANY_SCRIPTS, Words
 from quorate.client.core.pipelines.waiting import BlockingCommand, blocking_command
-from quorate.client.core.pops import ATTEMPT
 from quorate.node.calls.replies import NOT_EXECUTED, READ_UNAVAILABLE, UNKNOWN
 from quorate.protocol.client_libraries import DEFAULT_TIMEOUT_US, LONG_PIPELINE_US, UNNAMED
 from quorate.proxy.core.checks import EarlyChecks
@@ -257,7 +256,7 @@ class Pipeline:
             return None
         if self._fixed_timeout_us is not None:
             listens_us = self._fixed_timeout_us
-        if (blocking := blocking_command(take[2:] if take[0] == ATTEMPT else take)) is not None:
+        if (blocking := blocking_command(take)) is not None:
             if not (own_us := blocking.timeout_us):
                 return None
             if library.blocking_margin_us is not None:

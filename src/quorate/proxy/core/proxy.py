@@ -66,7 +66,7 @@ class RedisProxy:
     def is_idle(self) -> bool:
         """Whether the proxy has no clients, and no elements to recover or messages to publish."""
         clients = self._clients
-        return not (clients.by_id or clients.late_messages.waiting) and clients.undelivered.is_idle
+        return not (clients.by_id or clients.late_messages.waiting) and clients.returns.is_idle
 
     @property
     def has_clients(self) -> bool:
@@ -85,7 +85,7 @@ class RedisProxy:
         return (
             any(request is not None and request.is_write for request in requests)
             or self._unknown_before_giving_up not in {None, clients.counters.errors["UNKNOWN"]}
-            or not clients.undelivered.is_idle
+            or not clients.returns.is_idle
             or clients.late_messages.waiting > 0
         )
 
@@ -114,7 +114,6 @@ class RedisProxy:
         self._clients.checks.close()
         self._clients.waiters.close()
         self._clients.recovery.stop()
-        self._clients.undelivered.close()
         self._clients.late_messages.close()
 
     def check_cluster(self, report: Callable[[str], object]) -> None:
@@ -196,6 +195,7 @@ class RedisProxy:
                 "Pops whose elements reached no client and could not be put back.",
                 outages.lost_elements,
             ),
+            ("open_takes", "Pops and other takes that have yet to end.", clients.takes.count),
             (
                 "late_messages",
                 "Messages that are published when the outage ends.",

@@ -6,8 +6,11 @@ too.
 
 If a command may have been executed, its session knows. Recovery sends a harmless read under the
 command's sequence number. If that succeeds, the command is *fenced*: it was not executed, and never
-will be. After `MISMATCH`, resending the command returns its stored reply. `undelivered` then puts
-back what was taken.
+will be. After `MISMATCH`, resending the command returns its stored reply. What was taken then
+becomes a `Take` of this proxy, and is returned like any other.
+
+Any proxy may return a pop. But guards and missed stream entries affect only one proxy's clients, so
+a take that needs them waits for a proxy that serves one of the dead proxy's addresses.
 
 Only a session's user can do this, and the journal has no passwords. So a record waits for a client
 of its user. Meanwhile the journal stays unlocked, because another proxy may serve that user, or the
@@ -21,13 +24,14 @@ from typing import Any
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.errors import AuthenticationError
 from quorate.client.core.pipelines.errors import NoRouteError
-from quorate.client.core.pipelines.replies import RawParser, elements_of
-from quorate.client.core.pipelines.requests import FREELY, IN_SESSION, LinkRequest, Words
+from quorate.client.core.pipelines.replies import elements_of
+from quorate.client.core.pipelines.requests import FREELY, LinkRequest, Words
 from quorate.protocol.replies import ErrorReply
 from quorate.proxy.core.counters import ProxyCounters
 from quorate.proxy.core.journal import Journal, JournalDirectory, Record, cluster_of
 from quorate.proxy.core.links import ProxyHost, ProxyLinks, user_of
-from quorate.proxy.core.undelivered import Undelivered, keys_to_guard
+from quorate.proxy.core.takes.kinds import UNDO, Kind, Kinds, without_attempt
+from quorate.proxy.core.takes.take import OpenTakes, Take
 
 SEARCH_INTERVAL_US = 1_000_000
 MAX_AGE_US = 30 * 60 * 1_000_000
@@ -45,11 +49,12 @@ class Recovery:
         self,
         host: ProxyHost,
         links: ProxyLinks,
-        undelivered: Undelivered,
+        takes: OpenTakes,
+        kinds: Kinds,
         counters: ProxyCounters,
         directory: JournalDirectory | None,
     ) -> None:
-        self._host, self._links, self._undelivered = host, links, undelivered
+        self._host, self._links, self._takes, self._kinds = host, links, takes, kinds
         self._counters, self._directory = counters, directory
         self._logins = {b"default": Profile()}  # by user
         self._held: dict[Journal, list[Record]] = {}
@@ -64,11 +69,16 @@ class Recovery:
             self._search()
 
     def stop(self) -> None:
+        """Also deletes this proxy's journal if it is empty. The links may still use any other."""
         self._directory = None
+        if (own := self._takes.journal) is not None and not own.open_records:
+            own.close()
 
     def _search_regularly(self) -> None:
         self._search()
         if self._directory is not None:
+            for journal in filter(None, [self._takes.journal, *self._held]):
+                journal.renew()
             self._host.call_later(SEARCH_INTERVAL_US, self._search_regularly)
 
     def _search(self) -> None:
@@ -93,12 +103,25 @@ class Recovery:
         for record in records:
             if self._host.now() - record.written_at > MAX_AGE_US:
                 record.close()
-                self._give_up(1, "no proxy has served its user and cluster for 30 minutes")
-            elif record.user in self._logins and cluster in {None, record.cluster}:
+                self._give_up(1, "no proxy has served its user, cluster or address for 30 minutes")
+            elif record.user not in self._logins or cluster not in {None, record.cluster}:
+                continue
+            elif record.place or self._may_return(record):
                 by_user.setdefault(record.user, []).append(record)
         for user, own in by_user.items():
             self._started.update(own)
             self._advance(self._recover(self._logins[user], own), None)
+
+    def _kind_of(self, record: Record) -> Kind | None:
+        is_undo = record.has_taken and not record.reply
+        return UNDO if is_undo else self._kinds.of(without_attempt(record.command))
+
+    def _guarded_keys(self, record: Record) -> list[bytes]:
+        kind = self._kind_of(record)
+        return [] if kind is None else kind.guarded_keys(without_attempt(record.command))
+
+    def _may_return(self, record: Record) -> bool:
+        return record.journal.is_predecessors or not self._guarded_keys(record)
 
     def _give_up(self, count: int, why: object) -> None:
         if count:
@@ -116,10 +139,11 @@ class Recovery:
 
     def _recover(self, login: Profile, records: list[Record]) -> _Steps:
         """If a request fails, as after a change of the password, the records wait again."""
-        self._undelivered.guard(keys := keys_to_guard([each.command for each in records]))
+        keys = [key for each in records for key in self._guarded_keys(each)]
+        self._takes.guarded_keys.update(keys)
         probe = LinkRequest([[b"DBSIZE"]], FREELY, login)  # identifies the cluster
         result, pin = (yield probe), self._links.route.pin
-        self._undelivered.begin([])  # only now, so that a stop does not wait for an outage to end
+        self._takes.unsettle([])  # only now, so that a stop does not wait for an outage to end
         is_rejected = type(result) is NoRouteError and type(result.refusal) is AuthenticationError
         if is_rejected and self._logins.get(user_of(login)) is login:
             del self._logins[user_of(login)]
@@ -131,11 +155,13 @@ class Recovery:
         for record in sorted(sent, key=lambda each: each.place or ()):
             if not (yield from self._resolve(record, login, probe.generation, fenced)):
                 break
-        resolved = [each for each in own if each.block and not each.place]
+        resolved = [
+            each for each in own if each.block and not each.place and self._may_return(each)
+        ]
         self._started.difference_update(set(records).difference(resolved))
-        for record in reversed(resolved):
-            self._put_back(record, login, probe.generation)
-        self._undelivered.settle(keys)
+        for record in resolved:
+            self._inherit(record, _profile_of(record, login), probe.generation or 0)
+        self._takes.settle(keys)
 
     def _resolve(
         self, record: Record, login: Profile, generation: int | None, fenced: set[tuple[bytes, int]]
@@ -166,18 +192,13 @@ class Recovery:
             self._give_up(1, result[0].value)
         return True
 
-    def _put_back(self, record: Record, login: Profile, generation: int | None) -> None:
-        profile = _profile_of(record, login)
-        request = LinkRequest([record.command], IN_SESSION, profile, None, generation)
-        # If two journals shared a batch, recovering one could free the other one's replies.
-        request.records, request.is_alone = {0: record}, True
+    def _inherit(self, record: Record, profile: Profile, generation: int) -> None:
+        if (kind := self._kind_of(record)) is None:  # a script that has turned out to be no take
+            record.close()
+            return
+        take = Take(self._takes, without_attempt(record.command), kind, profile, record)
+        take.inherit(record.reply, generation)
         self._counters.count_takes(recovered=1)
-        if record.reply:
-            request.has_pops, request.replies = True, RawParser().receive(record.reply)
-            self._undelivered.put_back(request)
-        else:
-            request.is_put_back = True
-            self._undelivered.undo(request)
 
 
 def _profile_of(record: Record, login: Profile) -> Profile:

@@ -57,12 +57,15 @@ def send_write(
         raise OutcomeUnknownError("the same write may have been executed already")
     if client.backlog is not None or client.shared.subscribing:
         yield from _wait_for_earlier_work(client, commands)
+    has_takes = client.shared.kinds.first_take(run) < len(run)
     if client.pin is not None and not (yield from track_reads(client, commands)):
-        # `NEVER` routes the write to the pinned link, but a message must survive that link's node.
-        repeat = IN_SESSION if any(map(is_message, run)) else Repeat.NEVER
+        # `NEVER` routes the write to the pinned link, but jobs and messages must survive its node.
+        repeat = IN_SESSION if has_takes or any(map(is_message, run)) else Repeat.NEVER
     request = _request_for(client, run, commands, repeat)
     if generation is not None:
         request.generation = generation
+    if has_takes:
+        client.deliveries.track(request)
     try:
         replies: list[RawReply] = yield from client.links.sender.send(request)
         if repeat is IN_SESSION and (client.habits.is_worker or is_error(replies[0].value)):
@@ -75,7 +78,7 @@ def send_write(
     pipeline.note_write()  # before the rest of a transaction needs a node
     has_room = client.shared.settings.max_buffer_bytes >= _LONG_RUN_BYTES
     client.runs.note_write(request, allows_long_runs=has_room and pipeline.may_wait_long)
-    if request.has_pops:
+    if has_takes:
         client.habits.note_take(run[0], replies[0].value)
     return replies
 
@@ -87,9 +90,6 @@ def _request_for(
         if len(command[0]) == _SCRIPT_BYTES:  # quicker than comparing names in any case
             client.shared.checks.queries.note_command(command)
     request = client.request(run, repeat)
-    if client.shared.undelivered.first_take(run) < len(run):
-        client.shared.undelivered.track(request)
-        request.needs_reply = client.shared.undelivered.is_take
     request.is_put_back = client.pipeline.begin_write(commands)
     request.follows_write = client.pipeline.has_written
     request.needs_outcome = is_message
@@ -139,8 +139,14 @@ def _reject_resend(client: ProxyClient, commands: list[Words]) -> Exchange[None]
 
 def wait_for_takes(client: ProxyClient, commands: list[Words]) -> Exchange[None]:
     """Waits until the undelivered takes on the keys of these commands are settled."""
-    undelivered = client.shared.undelivered
-    yield from _wait_while(client, lambda: undelivered.guards(commands), undelivered.settled)
+    takes = client.shared.takes
+    yield from _wait_while(client, lambda: takes.guards(commands), takes.settled)
+
+
+def redeliver(client: ProxyClient, command: Words) -> Exchange[bytes | None]:
+    """Answers an `XREADGROUP` with the entries that its consumer has missed, if it has any."""
+    entries = client.shared.returns.entries
+    return entries.redeliver(client.deliveries, client.links.sender, command, client.protocol)
 
 
 def _wait_for_earlier_work(client: ProxyClient, writes: list[Words]) -> Exchange[None]:

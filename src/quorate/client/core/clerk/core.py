@@ -37,6 +37,7 @@ from quorate.client.core.errors import (
     Meaning,
     NotExecutedError,
     OutcomeUnknownError,
+    OutOfMemoryError,
     TooManyCallsError,
     UnavailableError,
     ends_connection,
@@ -46,7 +47,8 @@ from quorate.client.core.errors import (
     meaning_of,
 )
 from quorate.client.core.outages import OutageWatch
-from quorate.client.core.pops import POPS, undo_of
+from quorate.client.core.pipelines.queues import NO_ROOM_PAUSE_US
+from quorate.client.core.pops import error_in, is_pop, undo_of
 from quorate.client.core.settings import ClerkSettings
 from quorate.protocol.late_replies import LATE, PROMPT_US, is_late
 from quorate.protocol.overload import OVERLOADED
@@ -54,6 +56,11 @@ from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReceivedReply
 
 _MOVED = "the cluster that the transaction has read from was replaced by a restored one"
+
+
+def _check_put_back(reply: ReceivedReply) -> None:
+    if isinstance(error := error_in(reply), ErrorReply):
+        raise error_of(error)
 
 
 class ClerkCore:
@@ -171,12 +178,14 @@ class ClerkCore:
     def put_back(self, operation: Operation[Any], reply: ReceivedReply, now: int) -> None:
         """Puts back the elements of a pop whose result never reached a caller."""
         self._now = now
-        undo = undo_of(operation.arguments, reply)
-        if undo is not None:
-            self._last_ticket += 1
-            write = WriteCall(Ticket(self._last_ticket), Operation(tuple(undo), True, integer))
-            self._background[write.ticket] = write
-            self._writes.add(write)
+        if (undo := undo_of(operation.arguments, reply)) is not None:
+            self._writes.add(self._new_put_back(Operation(tuple(undo), True, _check_put_back)))
+
+    def _new_put_back(self, operation: Operation[Any]) -> WriteCall:
+        self._last_ticket += 1
+        write = WriteCall(Ticket(self._last_ticket), operation)
+        self._background[write.ticket] = write
+        return write
 
     def close(self, now: int) -> None:
         """Closes the connections, and ends all calls as if they had timed out."""
@@ -205,12 +214,20 @@ class ClerkCore:
             self._outcomes.append(CallOutcome(call.ticket, result, reply))
         elif not isinstance(result, ClerkError):
             self.put_back(call.operation, reply, self._now)
-        elif isinstance(result, OutcomeUnknownError) or call.operation.arguments[0] not in POPS:
+        elif is_pop(call.operation.arguments):
+            if isinstance(result, OutcomeUnknownError):
+                self._outages.note_lost_element(result)
+        elif isinstance(result, OutOfMemoryError):
+            retry = self._new_put_back(call.operation)
+            self._deadlines.add(retry.ticket, self._now + NO_ROOM_PAUSE_US)
+        else:
             self._outages.note_lost_element(result)
 
     def _give_up_background(self, cause: object) -> None:
         while self._background:
-            self._writes.abandon(self._background.popitem()[1])
+            ticket, write = self._background.popitem()
+            self._deadlines.discard(ticket)
+            self._writes.abandon(write)
             self._outages.note_lost_element(cause)
 
     def _finish_failed(self, failed: FailedWrites) -> None:
@@ -220,7 +237,7 @@ class ClerkCore:
     def _stop_sending(self, call: ReadCall | WriteCall) -> None:
         match call:
             case WriteCall():
-                if call.may_be_executed and call.operation.arguments[0] in POPS:
+                if call.may_be_executed and is_pop(call.operation.arguments):
                     self._background[call.ticket] = call
                 else:
                     self._writes.abandon(call)
@@ -264,7 +281,10 @@ class ClerkCore:
         elif servers := self._connections.awaited_servers:
             why += f"; no answer yet from {', '.join(servers)}"
         for ticket in self._deadlines.take_due(self._now):
-            self._end_unanswered(Ticket(ticket), why)
+            if (put_back := self._background.get(Ticket(ticket))) is not None:
+                self._writes.add(put_back)  # it has waited for room
+            else:
+                self._end_unanswered(Ticket(ticket), why)
 
     # ------------------------------------------------------------------ time
 

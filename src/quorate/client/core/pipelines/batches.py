@@ -40,12 +40,13 @@ from quorate.client.core.pipelines.errors import ClusterMovedError, NoRouteError
 from quorate.client.core.pipelines.queues import LinkQueue, LinkQueues
 from quorate.client.core.pipelines.replies import RawReply, value_of
 from quorate.client.core.pipelines.requests import (
+    IN_SESSION,
     UNKNOWN,
     LinkCalls,
     LinkRequest,
 )
 from quorate.client.core.pipelines.stages import LinkStage
-from quorate.client.core.pops import undo_of
+from quorate.client.core.pops import error_in, undo_of
 from quorate.protocol.integers import MAX_TOKEN
 from quorate.protocol.late_replies import LATE, PROMPT_US, is_late
 from quorate.protocol.replies import ErrorReply
@@ -304,10 +305,10 @@ class LinkBatches:
 
     def _complete(self, request: LinkRequest, now: int) -> None:
         """Ends a write that has all its replies."""
-        errors = [*filter(is_error, map(value_of, request.replies))] if request.is_put_back else []
-        if errors and sum(map(is_out_of_memory, errors)) == len(request.replies):
+        values = [value_of(each) for each in request.replies] if request.is_put_back else []
+        if values and all(is_error(each) and is_out_of_memory(each) for each in values):
             request.replies = []
-            self._queues.postpone(request, str(errors[0]), now)
+            self._queues.postpone(request, str(values[0]), now)
             return
         request.move_to(LinkStage.ANSWERED)
         if request.ticket is not None:
@@ -315,7 +316,7 @@ class LinkBatches:
         elif request in self._calls.background:
             del self._calls.background[request]
             self.put_back(request, request.replies, now)
-            for error in errors:
+            for error in filter(None, map(error_in, values)):
                 self._cluster.outages.note_lost_element(error)
 
     def leave(self, request: LinkRequest, error: Exception | None, now: int) -> None:
@@ -325,7 +326,8 @@ class LinkBatches:
         if request.stage >= LinkStage.SENT:
             request.doubtful_session = session = self._batch_of(request).session
             session.has_doubt, selects = True, request.needs_outcome
-            is_needed = request.has_pops or bool(selects and any(map(selects, request.commands)))
+            is_needed = request.has_pops or request.records is not None
+            is_needed = is_needed or bool(selects and any(map(selects, request.commands)))
         if request.is_put_back or is_needed:
             self._calls.background[request] = None
         else:
@@ -333,13 +335,17 @@ class LinkBatches:
 
     def give_up(self, request: LinkRequest, error: Exception, now: int) -> None:
         """Ends a write that cannot be resolved in the background either."""
-        for _, record in request.unanswered_records():
-            record.close()
+        for position, record in request.unanswered_records():
+            if request.stage >= LinkStage.SENT:
+                record.lose(error)
+            else:
+                record.note_unsent(request.commands[position])
+        is_reported, request.records = request.records is not None, None
         if request.ticket is not None:
             self.leave(request, error, now)
         if request in self._calls.background:
             del self._calls.background[request]
-            if request.has_pops or request.is_put_back:
+            if (request.has_pops or request.is_put_back) and not is_reported:
                 self._cluster.outages.note_lost_element(error)
             self._withdraw(request)
 
@@ -356,7 +362,8 @@ class LinkBatches:
         if pop.has_pops:
             for position in reversed(range(min(len(pop.commands), len(replies)))):
                 if undo := undo_of(pop.commands[position], value_of(replies[position])):
-                    self._add_put_back(pop.put_back_with(undo, position), now)
+                    write = LinkRequest([undo], IN_SESSION, pop.profile, None, pop.generation)
+                    self._add_put_back(write, now)
 
     def _add_put_back(self, write: LinkRequest, now: int) -> None:
         write.is_put_back, self._calls.background[write] = True, None
@@ -372,9 +379,7 @@ class LinkBatches:
             if sum(len(reply.data) for reply in request.replies) < request.reply_room:
                 return
             self.leave(request, OutcomeUnknownError(f"{UNKNOWN} (its replies are too large)"), now)
-        for position, command in enumerate(request.commands[: len(request.replies)]):
-            if request.needs_reply is None or not request.needs_reply(command):
-                request.replies[position] = None
+        request.replies = [None] * len(request.replies)
 
     # ------------------------------------------------------------------ the end of a batch
 

@@ -29,6 +29,7 @@ from quorate.client.core.pipelines.waiting import (
     BlockingCommand,
     blocking_command,
 )
+from quorate.client.core.pops import is_pop
 from quorate.protocol.replies import ErrorReply
 
 _WITH_SUBCOMMANDS = frozenset({b"ACL", b"CLIENT", b"CONFIG"})
@@ -225,6 +226,7 @@ class ClientState:
             [[b"PING"] if n in local else each for n, each in enumerate(queue)]
         )
         write = self.sender.request([request], Repeat.IN_SESSION)
+        write.has_pops = is_pop(request)
         if watched_in is not None:
             write.generation = watched_in
         try:

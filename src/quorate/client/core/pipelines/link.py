@@ -66,10 +66,6 @@ class CommandLink(RoutedCore):
     def is_putting_back(self) -> bool:
         return bool(self._calls.background)
 
-    def is_resolving(self, request: LinkRequest) -> bool:
-        """Whether the link still awaits the replies to a request that its caller abandoned."""
-        return request in self._calls.background
-
     # ------------------------------------------------------------------ callers
 
     def call(self, request: LinkRequest, now: int, deadline: int | None = None) -> Ticket:

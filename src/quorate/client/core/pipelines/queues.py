@@ -182,7 +182,12 @@ class LinkQueues:
                 continue
             if self._should_reject(each, queue, now):
                 late.append(each)
-            elif work >= most or each.is_alone or not room.take_request(each):
+            elif (
+                each.is_alone
+                or each.batch_group is not taken[0].batch_group
+                or work >= most
+                or not room.take_request(each)
+            ):
                 break
             else:
                 taken.append(each)

@@ -44,7 +44,7 @@ IN_SESSION: Final = Repeat.IN_SESSION
 
 
 class TakeRecord(Protocol):
-    """Follows a pop, and then its put-back, so that another process could finish them.
+    """Follows a pop or its put-back, for a caller that puts elements back itself.
 
     The link calls `note_sent` before it sends, and `note_reply` before the session is used again.
     """
@@ -56,8 +56,8 @@ class TakeRecord(Protocol):
 
     def note_reply(self, reply: Any, now: int) -> None: ...
 
-    def close(self) -> None:
-        """Notes that nothing is left to do."""
+    def lose(self, cause: object) -> None:
+        """Notes that the command may have been executed, and that no reply will follow."""
 
 
 class LinkRequest:
@@ -109,14 +109,14 @@ class LinkRequest:
         """A limit on the total reply size in bytes, which requires `RawParser`. At the limit, a
         read ends with fewer replies than commands, and a write ends with an unknown outcome.
         """
-        self.needs_reply: Callable[[Words], bool] | None = None
-        """Selects the commands whose replies are needed to recover what they have taken. If a write
-        with `reply_room` is abandoned, the link may drop all other replies.
-        """
         self.needs_outcome: Callable[[Words], bool] | None = None
         """Selects the commands whose outcome the link must learn even without a caller."""
         self.records: dict[int, TakeRecord] | None = None
-        """The records of its pops or its put-back, by position in `commands`."""
+        """The records of its pops or its put-back, by position in `commands`. The link resolves
+        them even without a caller.
+        """
+        self.batch_group: object = None
+        """It shares a batch only with requests of the same group."""
 
         # The link maintains the remaining fields.
         self.stage: i64 = LinkStage.IDLE
@@ -144,25 +144,18 @@ class LinkRequest:
         """Whether the request may have changed something, or may still do so."""
         return self.is_write and self.stage != LinkStage.IDLE
 
+    @property
+    def is_in_progress(self) -> bool:
+        return LinkStage.IDLE < self.stage < LinkStage.ANSWERED
+
     def move_to(self, stage: i64) -> None:
         is_legal = self.stage < LinkStage.ANSWERED and MOVE_BITS >> 9 * self.stage + stage & 1 == 1
         assert is_legal, "this stage cannot follow the present one"
         self.stage = stage
 
-    def close_record(self, position: int) -> None:
-        if self.records is not None and position in self.records:
-            self.records[position].close()
-
     def unanswered_records(self) -> list[tuple[int, TakeRecord]]:
         records, answered = self.records or {}, len(self.replies)
         return [(at, record) for at, record in records.items() if at >= answered]
-
-    def put_back_with(self, undo: Words, position: int) -> LinkRequest:
-        """Returns the write that reverses one of its commands, and continues that one's record."""
-        write = LinkRequest([undo], IN_SESSION, self.profile, None, self.generation)
-        if self.records is not None and position in self.records:
-            write.records, write.is_alone = {0: self.records[position]}, self.is_alone
-        return write
 
     def shows_service(self, last_reply: object) -> bool:
         """Whether a partitioned node would have been unable to give this reply."""

@@ -105,7 +105,7 @@ class Sender:
         (reply,) = yield from self.send(request)
         if (value := value_of(reply)) is None or is_error(value):
             self.has_written = self._had_written
-            if is_pop:
+            if request.has_pops:
                 self.pops.pop()
         return reply
 

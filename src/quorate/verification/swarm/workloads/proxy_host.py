@@ -31,6 +31,7 @@ from quorate.simulator.machines.process import ClientProcess, Timers
 from quorate.simulator.machines.scheduler import Scheduler, ServerClock
 from quorate.simulator.machines.server import SimulatedServer
 from quorate.simulator.settings import RunOptions
+from quorate.simulator.violations import HistoryError
 from quorate.verification.swarm.workloads.base import Script, Workload
 
 _LIVES_US = (10_000, 300_000, 3_000_000)
@@ -76,7 +77,11 @@ class ProxiedWorkload(Workload):
 
     def metric(self, name: str) -> int:
         """Returns a counter's sum over all proxies, living or dead."""
-        text = "".join(each.proxy.describe_metrics() for each in self.processes)
+        return self._metric_of(self.processes, name)
+
+    @staticmethod
+    def _metric_of(processes: list[ProxyProcess], name: str) -> int:
+        text = "".join(each.proxy.describe_metrics() for each in processes)
         return sum(map(int, re.findall(rf"^quorate_proxy_{name} (\d+)", text, re.MULTILINE)))
 
     @property
@@ -121,6 +126,8 @@ class ProxiedWorkload(Workload):
             room.start()
         yield lambda: "" if self.proxy.is_idle else "the proxy has not finished its work"
         room.stop()
+        if count := self._metric_of([self.processes[-1]], "open_takes"):
+            raise HistoryError(f"{count} takes of an idle proxy have not ended")
         self.proxy.close()
         closed_at = self.scheduler.now
         yield lambda: "" if room.is_idle else "maxmemory is being removed"
@@ -166,8 +173,8 @@ class ProxiedSocket:
         self._output += data
         self._scheduler.after(0, self._on_event)
 
-    def send_now(self, data: bytes) -> None:
-        self.send(data)
+    def send_now(self, parts: list[bytes]) -> None:
+        self.send(b"".join(parts))
 
     def unsent_bytes(self) -> int:
         return len(self._output)
@@ -335,7 +342,7 @@ class _MemoryJournal:
 
     def __init__(self, host: ProxyProcess, data: bytearray) -> None:
         self.data = data
-        self.is_original = True
+        self.is_original = self.is_predecessors = True
         self.is_inherited = bool(data)
         self._host = host
         host.journals.append(self)
@@ -360,6 +367,9 @@ class _MemoryJournal:
 
     def grow(self, size: int) -> bool:
         self.data += bytes(size - len(self.data))
+        return True
+
+    def renew(self) -> bool:
         return True
 
     def close(self, *, keep: bool) -> None:
