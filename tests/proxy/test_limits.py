@@ -112,9 +112,8 @@ def test_unsent_element_of_a_client_that_is_closed_for_memory_is_put_back(pop, i
     assert rig.metric("lost_elements_total") == 0
 
 
-@pytest.mark.parametrize(("pops", "left"), [("LPOP l; LPOP l", 0), ("BLPOP l 0; BLPOP l 0", 1)])
-def test_unsent_elements_of_a_pipeline_are_reported_as_lost(pops, left):
-    """The metric that operators alert on stayed at 0."""
+@pytest.mark.parametrize("pops", ["LPOP l; LPOP l", "BLPOP l 0; BLPOP l 0"])
+def test_unsent_elements_of_a_pipeline_are_put_back_at_the_limit(pops):
     rig = Rig(max_buffer_bytes=MIB // 2)
     worker, other = rig.connect(), rig.connect()
     other.write(encode_command("RPUSH", "l", *[bytes(MIB // 50), bytes(MIB // 3)]))
@@ -123,26 +122,26 @@ def test_unsent_elements_of_a_pipeline_are_reported_as_lost(pops, left):
     rig.run(0.2)
     other.call(LARGE_REPLY)
     rig.run(0.2)
-    assert (worker.is_closed, other.call("LLEN l")) == (True, [left])
-    assert rig.metric("lost_elements_total") == 1
+    assert (worker.is_closed, other.call("LLEN l")) == (True, [2])
+    assert rig.metric("lost_elements_total") == 0
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("pops", "left", "lost"),
+    ("pops", "left"),
     [
-        ("LPOP l", 2, 0),
-        ("LPOP l; LPOP l", 0, 1),
-        ("BLPOP l 0; BLPOP l 0", 1, 1),
-        ("BLPOP l 0; LPOP empty", 1, 1),
-        ("LPOP empty; BLPOP l 0", 2, 0),
-        ("LPOP empty; LPOP empty", 2, 0),
-        ("LMOVE l m LEFT LEFT; LMOVE l m LEFT LEFT", 0, 0),
+        ("LPOP l", 2),
+        ("LPOP l; LPOP l", 2),
+        ("BLPOP l 0; BLPOP l 0", 2),
+        ("BLPOP l 0; LPOP empty", 2),
+        ("LPOP empty; BLPOP l 0", 2),
+        ("LPOP empty; LPOP empty", 2),
+        ("LMOVE l m LEFT LEFT; LMOVE l m LEFT LEFT", 0),
     ],
 )
 @pytest.mark.parametrize("is_sent", [False, True])
-def test_unsent_elements_of_a_client_that_resets_are_reported_as_lost(pops, left, lost, is_sent):
-    """They were reported only if the proxy had closed the client for memory."""
+def test_unsent_elements_of_a_client_that_resets_are_put_back(pops, left, is_sent):
+    """Only the last reply was recovered. A quick move keeps its effect, like any other write."""
     rig = Rig()
     worker, other = rig.connect(), rig.connect()
     other.call("RPUSH l a b")
@@ -151,10 +150,10 @@ def test_unsent_elements_of_a_client_that_resets_are_reported_as_lost(pops, left
     if is_sent:
         worker.take()
         worker.begin("PING")
-        (left,), lost = other.call("LLEN l"), 0
+        (left,) = other.call("LLEN l")
     worker.leave()
     rig.run(0.2)
-    assert (other.call("LLEN l"), rig.metric("lost_elements_total")) == ([left], lost)
+    assert (other.call("LLEN l"), rig.metric("lost_elements_total")) == ([left], 0)
 
 
 def test_unsent_keepalive_is_not_taken_for_a_lost_element():

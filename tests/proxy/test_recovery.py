@@ -1,8 +1,10 @@
 """What a killed proxy has taken, but not delivered, is put back by the next proxy."""
 
+import os
 import random
 import shutil
 import types
+from pathlib import Path
 
 import pytest
 from tests.proxy.rig import Proxied, Rig
@@ -30,17 +32,17 @@ STREAM = "XGROUP CREATE s g 0 MKSTREAM; XADD s 1-0 f v; XADD s 2-0 f v"
 class Mortal:
     """A proxy with real journal files, in virtual time. It stands in for the `Rig` of a client."""
 
-    def __init__(self, rig, directory, *, ahead_us=0, address="127.0.0.1:6379"):
+    def __init__(self, rig, directory, *, ahead_us=0, address="127.0.0.1:6379", **settings):
         self.scheduler, self.until = rig.scheduler, rig.until
         clock = ServerClock(rig.scheduler, start=rig.scheduler.now + ahead_us)
-        self._process = process = ClientProcess(rig.scheduler, clock, rig.cluster.dial)
+        self.process = process = ClientProcess(rig.scheduler, clock, rig.cluster.dial)
         rng = random.Random(rig.scheduler.now)
         route = Route(KnownCluster(tuple(rig.cluster.addresses)), ClusterPin())
         links = SimulatedClientLinks(route, dial=process.dial, timers=process, rng=rng)
         links.mishaps = 0
         self.host = SimulatedProxyHost(links, process)
         self._files, self._locked = JournalFiles(directory, [address], self.host.warn), []
-        self.proxy = RedisProxy(self.host, route, rng, ProxySettings(), self)
+        self.proxy = RedisProxy(self.host, route, rng, ProxySettings(**settings), self)
         rig.run(0)
 
     def create(self):
@@ -51,7 +53,7 @@ class Mortal:
         return [_Locked(file, self._locked) for file in self._files.take_orphans()]
 
     def kill(self):
-        self._process.kill()
+        self.process.kill()
         for file in list(self._locked):
             file.close(keep=True)
 
@@ -210,6 +212,79 @@ def test_journal_of_a_live_proxy_is_left_alone_even_if_it_is_copied(rig, start, 
     assert second.call("LLEN l") == [0]
     assert second.counts() == [0, 1, 0]
     assert list(tmp_path.glob("journals/*")) == [journal]
+
+
+def test_journal_of_the_previous_release_is_recovered(rig, start, tmp_path):
+    """0.8.0 wrote the sample: two pops from `l`, a move and a group read, all without a reader."""
+    rig.connect().call(f"RPUSH moved c; {STREAM}; {READ.format('COUNT 1')}")
+    (tmp_path / "journals").mkdir(mode=0o700)
+    (journal := tmp_path / "journals/old.journal").touch(mode=0o600)
+    boot_id, status = Path("/proc/sys/kernel/random/boot_id").read_bytes().strip(), journal.stat()
+    header = b"quorate journal 1 %b %d %d\n" % (boot_id, status.st_dev, status.st_ino)
+    sample = Path(__file__).with_name("journal-0.8.0.bin").read_bytes()
+    journal.write_bytes(header.ljust(128, b"\0") + sample)
+    proxy = start()
+    rig.run(0.5)
+    assert proxy.call("LRANGE l 0 -1; LRANGE source 0 -1") == [[b"a", b"b"], [b"c"]]
+    assert proxy.call(READ.format("COUNT 1")) == [[[b"s", [[b"1-0", [b"f", b"v"]]]]]]
+
+
+@pytest.mark.parametrize("removes", [lambda path: next(path.iterdir()).unlink(), shutil.rmtree])
+def test_journal_that_a_cleaner_removes_is_restored_with_its_takes(rig, start, tmp_path, removes):
+    first = start()
+    Proxied(first).begin("RPUSH l a b; LPOP l")
+    rig.run(0.1)
+    removes(tmp_path / "journals")
+    rig.run(1)
+    take_and_die(rig, first, "LPOP l")
+    second = start()
+    rig.run(0.5)
+    assert second.call("LRANGE l 0 -1") == [[b"a", b"b"]]
+    assert "the journal was deleted" in first.host.warnings[0]
+
+
+def test_journal_never_looks_old(rig, start, tmp_path):
+    start().call("RPUSH l a; LPOP l")
+    (journal,) = tmp_path.glob("journals/*")
+    os.utime(journal, (0, 0))
+    rig.run(1)
+    assert journal.stat().st_mtime > 0 < journal.stat().st_atime
+
+
+def test_journal_that_cannot_be_restored_is_reported(rig, start, tmp_path):
+    (proxy := start()).call("RPUSH l a b; LPOP l")
+    shutil.rmtree(tmp_path / "journals")
+    (tmp_path / "journals").touch()
+    rig.run(3)
+    assert (proxy.call("LPOP l"), proxy.counts()) == ([b"b"], [0, 0, 1])
+    (warning,) = proxy.host.warnings
+    assert "a crash may lose popped jobs" in warning
+
+
+def test_other_proxy_returns_pops_and_leaves_the_rest_to_the_successor(rig, start):
+    """It kept the stream entry for its own clients, and the consumer never asked there."""
+    other, takes = (
+        start(address="127.0.0.1:7379"),
+        f"{READ.format('')}; LMOVE l m LEFT LEFT; LPOP l",
+    )
+    take_and_die(rig, start(), takes, f"{STREAM}; RPUSH l a b")
+    rig.run(3)
+    assert other.call(f"LRANGE l 0 -1; LLEN m; {READ.format('')}") == [[b"b"], 1, None]
+    moved, left, ((_, entries),) = start().call(f"LLEN m; LLEN l; {READ.format('')}")
+    assert (moved, left, len(entries)) == (0, 2, 2)
+
+
+def test_many_takes_are_returned_in_their_order_and_in_few_batches(rig, start):
+    first, jobs = start(), [b"%d" % number for number in range(1_500)]
+    first.call(f"RPUSH l {b' '.join(jobs).decode()}")
+    Proxied(first).begin("; ".join(["LPOP l"] * len(jobs)))
+    rig.run(1)
+    first.kill()
+    applied = rig.leader.node.state.last_applied
+    start()
+    rig.run(2)
+    assert rig.connect().call("LRANGE l 0 -1") == [jobs]
+    assert rig.leader.node.state.last_applied - applied < len(jobs) / 10
 
 
 def test_move_is_undone_before_any_client_sees_its_destination(rig, start):
