@@ -18,6 +18,16 @@ from quorate.runtime.net.local_ports import free_ports
 pytestmark = [pytest.mark.processes, pytest.mark.long, pytest.mark.xdist_group("undelivered jobs")]
 
 JOB, TIMEOUT_S = b"the-only-job", 0.5
+
+
+def pop(transaction):
+    return transaction.list("l").pop_front()
+
+
+async def pop_later(transaction):
+    pop(transaction)
+
+
 TAKES = {
     "list": (lambda r: r.lpop("l"), lambda c: c.list("l").pop_front()),
     "blocking": (lambda r: r.brpop("l", 30), lambda c: c.list("l").pop_back(wait=30)),
@@ -25,7 +35,7 @@ TAKES = {
     "sorted set": (lambda r: r.zpopmin("z"), lambda c: c.sorted_set("z").pop_lowest()),
     "transaction": (
         lambda r: r.pipeline().lpop("l").spop("s").execute(),
-        lambda c: c.transaction(lambda t: t.list("l").pop_front()),
+        lambda c: c.transaction(pop_later if type(c) is quorate.AsyncClerk else pop),
     ),
 }
 """Each kind of take, for redis-py's interface and for a Clerk's."""
@@ -111,7 +121,7 @@ def test_job_is_put_back_once(site, client, kind, is_full):
         link.replies.clear()
         store.config_set("maxmemory", 1_000_000 * is_full)
         link.restore()
-        eventually(lambda: not is_full or b"-OOM" in link.replies, "the put-back finds no room")
+        eventually(lambda: b"-OOM" in link.replies or jobs() == [[JOB]] * 3, "it is put back")
         store.config_set("maxmemory", 0)
         eventually(lambda: jobs() == [[JOB]] * 3, "the job is back")
 

@@ -59,6 +59,34 @@ def test_job_is_put_back_if_its_worker_leaves_before_its_last_byte_was_sent(star
         assert client.call("BLPOP", "l", 0.2) is None
 
 
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_client_that_has_stopped_reading_gets_at_most_one_job_twice(start_cluster, is_killed):
+    """The transport had sent 280 more replies without telling the proxy."""
+    cluster, jobs = start_cluster(nodes=1), [b"<%d>" % each + bytes(9_000) for each in range(1_500)]
+    with contextlib.ExitStack() as stack:
+        first, connect = stack.enter_context(proxy_for(cluster))
+        client, worker = connect(), connect()
+        client.call("RPUSH", "l", *jobs)
+        worker.send(encode_command("LPOP", "l") * len(jobs))
+        received = b""
+        while len(received) < MIB:
+            received += worker.socket.recv(MIB)
+        eventually(lambda: client.call("LLEN", "l") < len(jobs) - 300, "replies pile up")
+        if is_killed:
+            first.kill()
+            first.wait()
+            client = stack.enter_context(proxy_for(cluster))[1]()
+        else:
+            assert client.call("CLIENT", "KILL", "SKIPME", "yes") == 1
+        while data := worker.socket.recv(MIB):
+            received += data
+        complete = received.count(bytes(9_000) + b"\r\n")
+        eventually(lambda: client.call("LLEN", "l") + complete >= len(jobs), "the rest is back")
+        left = client.call("LRANGE", "l", 0, -1)
+        assert {*jobs[complete:]} <= {*left}
+        assert len(left) + complete <= len(jobs) + is_killed
+
+
 def test_proxy_without_room_for_its_journal_serves_and_counts(start_cluster):
     (web,) = free_ports(1)
     with proxy_for(start_cluster(nodes=1), f"--listen-http=127.0.0.1:{web}") as (process, connect):

@@ -267,7 +267,9 @@ def test_other_proxy_returns_pops_and_leaves_the_rest_to_the_successor(rig, star
         start(address="127.0.0.1:7379"),
         f"{READ.format('')}; LMOVE l m LEFT LEFT; LPOP l",
     )
-    take_and_die(rig, start(), takes, f"{STREAM}; RPUSH l a b")
+    Proxied(first := start()).begin(f"{STREAM}; RPUSH l a b; {takes}")
+    rig.run(0.1)
+    first.kill()
     rig.run(3)
     assert other.call(f"LRANGE l 0 -1; LLEN m; {READ.format('')}") == [[b"b"], 1, None]
     moved, left, ((_, entries),) = start().call(f"LLEN m; LLEN l; {READ.format('')}")
