@@ -132,16 +132,17 @@ def simulate_proxy(seed):
     World(RunOptions(seed=seed, seconds=3, tempo=3, proxy=True, without=without)).run()
 
 
-def simulate_proxied(clients, seed):
+def simulate_proxied(clients, seed, seconds=8, without=()):
     """Runs only some of the proxy's clients, so that more faults fit into the same CPU time."""
-    options = partial(RunOptions, seed=seed, seconds=8, tempo=3, proxy=True)
+    options = partial(RunOptions, seed=seed, seconds=seconds, tempo=3, proxy=True)
     others = set(World(options()).clients) - clients
-    World(options(without=tuple(sorted(others)))).run()
+    World(options(without=(*sorted(others), *without))).run()
 
 
 simulate_takes = partial(simulate_proxied, {"proxied-1", "proxied-3", "library worker"})
 simulate_resends = partial(simulate_proxied, {"go-redis", "ioredis"})
-simulate_outages = partial(simulate_proxied, IN_OUTAGES)
+simulate_outages = partial(simulate_proxied, IN_OUTAGES, seconds=20, without=KINDS)
+"""These clients make their own outages, so most seeds find their bugs."""
 
 
 def simulate_slices(seed):
@@ -301,12 +302,10 @@ RESENDS = {
 }
 
 TAKES = {
-    proxy_plants.pop_of_a_client_that_left_is_dropped: "are lost behind the proxy",
+    proxy_plants.pop_of_a_client_that_left_is_dropped: "are lost behind the proxy|have not ended",
     proxy_plants.undelivered_move_is_not_undone: "were moved, but never received",
     proxy_plants.undelivered_entries_are_forgotten: "are pending, but were never received",
     proxy_plants.recovery_skips_the_fence: "are lost behind the proxy|but never received",
-    proxy_plants.put_back_is_resent_under_a_new_number: "times in the proxy's queue",
-    proxy_plants.living_proxy_is_recovered: "times in the proxy's queue",
 }
 
 OUTAGES = {

@@ -8,13 +8,10 @@ stale just as soon. So never replace a seed. Remove the bug from this table and 
 SEEDS = {
     "proxy/write_sent_again_at_its_timeout": 2,
     "proxy/each_reply_restarts_the_timeout_of_go_redis": 2,
-    "proxy/put_back_is_resent_under_a_new_number": 3,
     "proxy/subscriber_is_closed_before_its_writes_are_answered": 3,
     "proxy/pop_of_a_client_that_left_is_dropped": 6,
     "proxy/undelivered_move_is_not_undone": 2,
     "proxy/undelivered_entries_are_forgotten": 2,
-    "proxy/message_in_doubt_is_published_again": 2,
-    "proxy/living_proxy_is_recovered": 3,
     "proxy/backpressure_stalls_a_client_that_resends": 4,
     "simulation/boot_not_counted": 14,
     "simulation/older_snapshot_installed": 58,

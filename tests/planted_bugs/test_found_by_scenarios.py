@@ -5,7 +5,9 @@ also be a test of its own, which shows that it passes without the bug.
 """
 
 import re
+import tempfile
 from functools import partial
+from pathlib import Path
 
 import pytest
 from tests.client.locks import test_keeper
@@ -27,6 +29,7 @@ from tests.planted_bugs.plants import (
     collection_plants,
     coordination_plants,
     membership_plants,
+    proxy_plants,
     queue_plants,
     raft_plants,
     replica_plants,
@@ -34,6 +37,7 @@ from tests.planted_bugs.plants import (
     storage_plants,
 )
 from tests.planted_bugs.plants import scenario_plants as plants
+from tests.proxy import test_recovery
 from tests.raft import test_membership, test_paper, test_persistence
 from tests.replica import test_replica, test_sessions
 from tests.simulated_clusters import test_snapshot_cycle
@@ -117,7 +121,23 @@ NOT_EXECUTED = "it was reported as not executed, but took effect"
 FORGOTTEN = "found term .* on its disk, where"
 DAMAGED = "is damaged at|Possible|DurableState"
 
+
+def in_a_directory(scenario):
+    with tempfile.TemporaryDirectory() as directory:
+        scenario(Path(directory))
+
+
 BUGS = [
+    (
+        proxy_plants.put_back_is_resent_under_a_new_number,
+        "put back twice",
+        partial(in_a_directory, test_recovery.test_put_back_in_doubt_is_not_repeated),
+    ),
+    (
+        proxy_plants.living_proxy_is_recovered,
+        "a delivered job was put back",
+        partial(in_a_directory, test_recovery.test_take_of_a_living_proxy_is_not_recovered),
+    ),
     (plants.old_pre_votes_ignored, "there is a leader", lower_term),
     (plants.leader_waits_for_its_disk, "UNKNOWN", stalled),
     (plants.stalled_leader_ignores_timers, "still believes that it leads", isolated),

@@ -67,8 +67,6 @@ LONG = {
     "proxy/backpressure_stalls_a_client_that_resends",
     "proxy/subscriber_is_closed_before_its_writes_are_answered",
     "proxy/recovery_skips_the_fence",
-    "proxy/put_back_is_resent_under_a_new_number",
-    "proxy/living_proxy_is_recovered",
     "proxy/late_message_is_only_promised",
     "proxy/message_overtakes_late_ones",
     "proxy/short_take_is_answered_at_once",

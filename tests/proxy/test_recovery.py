@@ -177,6 +177,35 @@ def test_reply_in_the_buffer_is_put_back_once_when_its_client_leaves(rig, start,
     assert second.counts() == [0, 0, 0]
 
 
+def test_put_back_in_doubt_is_not_repeated(tmp_path):
+    rig = Rig()
+    client, state = Proxied(first := Mortal(rig, tmp_path / "journals")), rig.leader.node.state
+    client.call("RPUSH l a")
+    client.begin("LPOP l")
+    rig.until(client.unsent_bytes)
+    applied = state.last_applied
+    client.leave()
+    rig.until(lambda: state.last_applied > applied, 0.000_01)
+    first.kill()
+    second = Mortal(rig, tmp_path / "journals")
+    rig.run(1)
+    second.kill()
+    assert rig.connect().call("LLEN l") == [1], "the job was put back twice"
+
+
+def test_take_of_a_living_proxy_is_not_recovered(tmp_path):
+    rig = Rig()
+    client = Proxied(first := Mortal(rig, tmp_path / "journals"))
+    client.begin("RPUSH l a; LPOP l")
+    rig.run(0.1)
+    second = Mortal(rig, tmp_path / "journals")
+    rig.run(2)
+    assert client.replies(2) == [1, b"a"]
+    first.kill()
+    second.kill()
+    assert rig.connect().call("LLEN l") == [0], "a delivered job was put back"
+
+
 def test_recovery_that_reaches_no_node_does_not_delay_a_stop(rig, start):
     take_and_die(rig, start(), "RPOP l", "RPUSH l a")
     rig.run(0.1)

@@ -1,5 +1,7 @@
 """Bugs planted in the core of `quorate proxy`."""
 
+import fcntl
+
 from quorate.client.core.engine.interface import DriverCall
 from quorate.node.features.pubsub.history import History
 from quorate.proxy.core import writes
@@ -13,7 +15,6 @@ from quorate.proxy.core.recovery import Recovery
 from quorate.proxy.core.takes import kinds
 from quorate.proxy.core.takes.deliveries import Deliveries
 from quorate.proxy.core.takes.stream_entries import StreamEntries
-from quorate.verification.swarm.workloads.proxy_host import ProxyProcess
 
 
 def write_sent_again_at_its_timeout(patches):
@@ -51,7 +52,7 @@ def each_reply_restarts_the_timeout_of_go_redis(patches):
 def subscriber_is_closed_before_its_writes_are_answered(patches):
     """A subscriber is closed only if it cannot resume, so no node keeps any messages here."""
     patches.setattr(History, "covers", lambda *_: False)
-    patches.setattr(ProxyClient, "note_lost_pin", ProxyClient.end)
+    patches.setattr(ProxyClient, "note_lost_pin", lambda self, _denial: self.end())
 
 
 def invalidation_overtakes_its_value(patches):
@@ -121,11 +122,4 @@ def put_back_is_resent_under_a_new_number(patches):
 
 def living_proxy_is_recovered(patches):
     """A new proxy ignores the locks on the journals."""
-    start = ProxyProcess.__init__
-
-    def ignoring_locks(self, workload):
-        living = [each for each in getattr(workload, "processes", ()) if not each.is_dead]
-        workload.orphans += [journal.data.copy() for each in living for journal in each.journals]
-        start(self, workload)
-
-    patches.setattr(ProxyProcess, "__init__", ignoring_locks)
+    patches.setattr(fcntl, "flock", lambda *_: None)
