@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import os
 
 import click
 
@@ -23,9 +24,10 @@ from quorate.client.connection.access import Access
 from quorate.protocol.addresses import is_loopback, parse_address
 from quorate.protocol.client_libraries import DEFAULT_TIMEOUT_US
 from quorate.proxy.core.settings import ProxySettings
+from quorate.proxy.held_sockets import HeldSockets
 from quorate.proxy.server import DRAIN_TIMEOUT_S, ProxyConfig, run_proxy
 from quorate.server.ports.listening import CannotListenError
-from quorate.server.ports.reachability import reaches, why_not_served
+from quorate.server.ports.reachability import addresses_to_bind, reaches, why_not_served
 from quorate.server.start_checks import check_ports
 from quorate.wire.resp_limits import MIB
 
@@ -41,7 +43,7 @@ _LEAST_BUFFER_BYTES = 8 * MIB
     multiple=True,
     envvar="QUORATE_PROXY_LISTEN",
     help=f"The address to listen on for clients. May be repeated. Defaults to {DEFAULT_ADDRESS}, "
-    "unless you use --unix-socket.",
+    "unless you use --unix-socket or systemd passes a socket.",
 )
 @click.option(
     "--unix-socket",
@@ -150,7 +152,7 @@ def proxy(  # noqa: PLR0913 - its options
 
     Run the proxy next to your application, which can be written in any language. Each write and pop
     takes effect once, whichever nodes fail. SIGTERM drains the proxy, and SIGHUP reloads its
-    certificates.
+    certificates. The proxy also serves the sockets that systemd passes to it (LISTEN_FDS).
 
     Each client logs in with its own credentials: --user and --password-file are used only for
     /readyz. The options from --listen to --insecure can also be set by environment variables, such
@@ -158,9 +160,11 @@ def proxy(  # noqa: PLR0913 - its options
     """
     start_log(log_format)
     log_overridden_settings(click.get_current_context())
-    if not listen and unix_socket is None:
-        listen = (DEFAULT_ADDRESS,)
     try:
+        held = HeldSockets()
+        if not listen and unix_socket is None and not held.sockets:
+            listen = (DEFAULT_ADDRESS,)
+        _guarded("systemd's socket", held.addresses, is_allowed=insecure)
         config = ProxyConfig(
             servers=servers,
             access=access,
@@ -169,6 +173,7 @@ def proxy(  # noqa: PLR0913 - its options
             listen=_guarded("--listen", listen, is_allowed=insecure),
             listen_http=_guarded("--listen-http", listen_http, is_allowed=insecure),
             unix_socket=unix_socket_settings(unix_socket, unix_socket_permissions),
+            held=held,
             settings=ProxySettings(
                 timeout_us=None if timeout is None else round(timeout * 1e6),
                 max_connections=max_connections,
@@ -179,12 +184,12 @@ def proxy(  # noqa: PLR0913 - its options
         )
         _check(config)
         if check:
-            ports = {"client": config.listen, "http": config.listen_http}
-            check_ports({"proxy's": config.listen, "http": config.listen_http}, config.unix_socket)
-            advertised = config.settings.sentinel_address
-            if warning := advertised and asyncio.run(why_not_served("client", advertised, ports)):
-                logging.getLogger("quorate").warning(warning)
+            _check_addresses(config)
             click.echo(f"the proxy for {','.join(servers)} can start")
+            for address in asyncio.run(addresses_to_bind(config.client_addresses)):
+                click.echo(
+                    f"it would serve clients on {address}"
+                )  # deploy/systemd/apply reads this
             return
         has_finished = run_proxy(config)
     except ConfigError as error:
@@ -227,7 +232,29 @@ def _check(config: ProxyConfig) -> None:
     if config.settings.max_buffer_bytes < _LEAST_BUFFER_BYTES:
         raise ConfigError(f"--max-buffer-bytes: give at least {_LEAST_BUFFER_BYTES // MIB}MiB")
     for server in config.servers:
-        if asyncio.run(reaches(server, config.listen)):
+        if asyncio.run(reaches(server, config.client_addresses)):
             raise ConfigError(
                 f"--servers has the proxy's own address {server}: give the nodes' addresses"
             )
+
+
+def _check_addresses(config: ProxyConfig) -> None:
+    """Tries the addresses that the proxy would bind itself.
+
+    The installer's trial inherits no sockets, so it names systemd's ports in QUORATE_HELD_PORTS.
+    """
+    held_ports = os.environ.get("QUORATE_HELD_PORTS", "").split(",")
+    held_ports += [str(parse_address(each).port) for each in config.held.addresses]
+    own = [
+        each
+        for each in config.listen
+        if str(parse_address(each).port) not in held_ports
+        or not asyncio.run(addresses_to_bind([each]))  # then `check_ports` explains what is wrong
+    ]
+    unix = config.unix_socket
+    is_unix_held = unix is not None and config.held.has_path(unix.path)
+    check_ports({"proxy's": own, "http": config.listen_http}, None if is_unix_held else unix)
+    ports = {"client": config.client_addresses, "http": config.listen_http}
+    advertised = config.settings.sentinel_address
+    if warning := advertised and asyncio.run(why_not_served("client", advertised, ports)):
+        logging.getLogger("quorate").warning(warning)

@@ -52,11 +52,11 @@ class ProxySocket(asyncio.Protocol):
         self._descriptor: int = transport.get_extra_info("socket").fileno()
         self._client = self._proxy.accept(self, addresses)
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes, waited_us: int = 0) -> None:
         if data == SUCCESSOR_REQUEST and self._release_addresses():
             self._write(ADDRESSES_RELEASED)
         else:
-            self._client.receive(data)
+            self._client.receive(data, waited_us)
 
     def eof_received(self) -> bool:
         self._has_input_ended = True

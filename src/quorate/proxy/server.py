@@ -12,6 +12,9 @@ its store. So the proxy stops in stages:
    errors.
 
 Ctrl-C skips draining. A second signal also skips draining, and shortens the time for finishing.
+
+If systemd holds the proxy's sockets (`held_sockets`), SIGINT announces a restart. The proxy then
+leaves new connections to its successor, and drains only for a moment.
 """
 
 import asyncio
@@ -46,6 +49,7 @@ from quorate.proxy.core.links import MAX_POOLED_LINKS, ReplyMeter
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
 from quorate.proxy.core.watch import CHECK_PERIOD_US
+from quorate.proxy.held_sockets import HeldSockets
 from quorate.proxy.journal_files import JournalFiles, default_directory
 from quorate.proxy.succession import ask_predecessors
 from quorate.runtime.background import report_failure
@@ -67,6 +71,8 @@ RECONNECT_WAIT_S = 1.0
 """How long a draining proxy without clients waits for an application to connect again."""
 SUCCESSOR_WAIT_S = 1.0
 """Time for a successor to listen, and for workers to record the last jobs that they have taken."""
+RESTART_DRAIN_S = 0.5
+"""Time for workers to record the last jobs that they have taken. No jobs run meanwhile."""
 FINISH_TIMEOUT_S = 20.0
 HURRIED_FINISH_S = 1.0
 LAST_REPLIES_S = 0.5
@@ -87,8 +93,14 @@ class ProxyConfig(msgspec.Struct, frozen=True, kw_only=True):
     listen: tuple[str, ...]
     listen_http: tuple[str, ...]
     unix_socket: UnixSocketSettings | None
+    held: HeldSockets
     drain_timeout_s: float
     settings: ProxySettings
+
+    @property
+    def client_addresses(self) -> tuple[str, ...]:
+        """All TCP addresses on which clients are served. Configured ones may have host names."""
+        return tuple(dict.fromkeys(self.listen + self.held.addresses))
 
 
 def run_proxy(config: ProxyConfig) -> bool:
@@ -145,13 +157,13 @@ class _ProxyServer:
         handle_signals(
             partial(self._stop, config.drain_timeout_s), log.info, self._certificates.reload
         )
-        asyncio.get_running_loop().add_signal_handler(signal.SIGINT, self._stop, 0)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGINT, self._interrupt)
         async with contextlib.AsyncExitStack() as stack:
             try:
                 await stack.enter_async_context(await self._listen())
             except CannotListenError:
                 unix_path = None if config.unix_socket is None else config.unix_socket.path
-                if not await ask_predecessors(config.listen, unix_path):
+                if not await ask_predecessors(config.client_addresses, unix_path):
                     raise
                 await stack.enter_async_context(await self._listen())
             notify_systemd("running")
@@ -172,14 +184,16 @@ class _ProxyServer:
 
     async def _listen(self) -> contextlib.AsyncExitStack:
         """Listens on all addresses or on none. Returns a stack that closes the listeners."""
-        config = self._config
+        config, held = self._config, self._config.held
         new_socket = partial(ProxySocket, self._proxy, self._release_addresses)
         async with contextlib.AsyncExitStack() as stack:
             stack.enter_context(self._client_listeners)
-            listeners = await listen(config.listen, kind="proxy's", given_by="--listen")
+            listeners = await listen(
+                config.listen, kind="proxy's", given_by="--listen", held=held.tcp
+            )
             self._client_listeners.callback(listeners.close)
-            addresses, unix = list(listeners.addresses), None
-            if config.unix_socket is not None:
+            addresses, unix = [*held.addresses, *held.paths, *listeners.addresses], None
+            if config.unix_socket is not None and not held.has_path(config.unix_socket.path):
                 unix = UnixListener(config.unix_socket)
                 self._client_listeners.callback(unix.close)
                 addresses.append(config.unix_socket.path)
@@ -188,11 +202,20 @@ class _ProxyServer:
             if unix is not None:
                 unix.accept(new_socket, self._proxy.free_places)
             listeners.accept(new_socket, self._proxy.free_places)
+            self._client_listeners.callback(held.close)  # only now: a second attempt needs them
+            held.accept(new_socket, self._proxy.free_places)
             servers = ",".join(config.servers)
             log.info("the proxy for %s serves clients on %s", servers, ", ".join(addresses))
             return stack.pop_all()
 
     # ------------------------------------------------------------------ stopping
+
+    def _interrupt(self) -> None:
+        if self._config.held.sockets and self._stage is _Stage.SERVING:
+            self._client_listeners.close()
+            self._stop(min(RESTART_DRAIN_S, self._config.drain_timeout_s))
+        else:
+            self._stop(0)
 
     def _stop(self, drain_s: float) -> None:
         if self._stage is not _Stage.SERVING:
@@ -222,7 +245,7 @@ class _ProxyServer:
         log.info(
             "stopping when the clients have left, in %g s at the latest. Until then, blocking "
             "commands take no elements. A second signal stops at once",
-            self._config.drain_timeout_s,
+            round(self._stage_ends_at - _seconds(), 1),
         )
         self._proxy.drain()
         used_at = _seconds()

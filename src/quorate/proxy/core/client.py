@@ -389,10 +389,13 @@ class ProxyClient:
 
     # ------------------------------------------------------------------ socket events
 
-    def receive(self, data: bytes) -> None:
+    def receive(self, data: bytes, waited_us: int = 0) -> None:
+        """Takes the client's input, which has already waited for a proxy for `waited_us`."""
         if self.phase not in _TAKES_INPUT:
             return
         now, is_idle = self.now(), self.execution.is_idle and self.input.is_empty
+        if waited_us:
+            now -= waited_us
         if is_idle and self.phase is _OPEN and not self.output.unsent_bytes:
             self.pipeline.begin(now)
         self.pipeline.note_input(data)

@@ -11,6 +11,7 @@ accepts one connection per iteration. This also keeps the port within its file d
 
 import asyncio
 import logging
+import select
 import socket
 from collections.abc import Callable
 from functools import partial
@@ -23,6 +24,8 @@ ITERATIONS_TO_FILL = 8
 """Filling the free places of a port takes at least this many iterations."""
 RETRY_S = 1.0
 """The pause after an error such as too many open files. Connections wait in the backlog."""
+
+type NewProtocol = Callable[[], asyncio.BaseProtocol]
 
 log = logging.getLogger("quorate")
 
@@ -38,7 +41,7 @@ class Acceptor:
     def __init__(
         self,
         listening: socket.socket,
-        protocol: Callable[[], asyncio.BaseProtocol],
+        protocol: NewProtocol,
         free_places: Callable[[], int],
     ) -> None:
         self._listening = listening
@@ -46,41 +49,65 @@ class Acceptor:
         self._free_places = free_places
         self._loop = asyncio.get_running_loop()
         self._opening: set[asyncio.Task[None]] = set()
+        self._screen: Callable[[socket.socket], NewProtocol | None] | None = None
+        self._is_accepting = True
         self._is_closed = False
         self._watch()
 
-    def close(self) -> None:
-        """Stops accepting. Call this before closing the socket."""
-        if not self._is_closed:
-            self._is_closed = True
+    def screen_backlog(self, screen: Callable[[socket.socket], NewProtocol | None]) -> None:
+        """Lets `screen` choose each connection's protocol, until the backlog is first empty.
+
+        A connection for which it returns None is closed.
+        """
+        self._screen = screen
+        self._accept()
+
+    def stop_accepting(self) -> None:
+        """Like `close`, but still sets up the connections that were just accepted."""
+        if self._is_accepting:
+            self._is_accepting = False
             self._loop.remove_reader(self._listening.fileno())
 
+    def close(self) -> None:
+        """Stops accepting. Call this before closing the socket."""
+        self.stop_accepting()
+        self._is_closed = True
+
     def _watch(self) -> None:
-        if not self._is_closed:
+        if self._is_accepting:
             self._loop.add_reader(self._listening.fileno(), self._accept)
 
     def _accept(self) -> None:
         for _ in range(max(1, min(MAX_ACCEPTS, self._free_places() // ITERATIONS_TO_FILL))):
             try:
                 connection, _ = self._listening.accept()
-            except BlockingIOError, ConnectionError:  # none is waiting, or it was reset
+            except BlockingIOError:  # none is waiting
+                self._screen = None
                 return
+            except ConnectionError:  # it was reset
+                continue
             except OSError as error:
                 log.warning("cannot accept connections for %g s: %s", RETRY_S, error.strerror)
                 self._loop.remove_reader(self._listening.fileno())
                 self._loop.call_later(RETRY_S, self._watch)
                 return
             connection.setblocking(False)
-            task = self._loop.create_task(self._open(connection))
+            protocol = self._protocol if self._screen is None else self._screen(connection)
+            if protocol is None:
+                connection.close()
+                continue
+            task = self._loop.create_task(self._open(connection, protocol))
             self._opening.add(task)
             task.add_done_callback(partial(self._opened, connection))
+        if self._screen is not None and not select.select([self._listening], [], [], 0)[0]:
+            self._screen = None  # this iteration's last connection has emptied the backlog
 
-    async def _open(self, connection: socket.socket) -> None:
+    async def _open(self, connection: socket.socket, protocol: NewProtocol) -> None:
         if self._is_closed:
             connection.close()
             return
         try:
-            await self._loop.connect_accepted_socket(self._protocol, connection)
+            await self._loop.connect_accepted_socket(protocol, connection)
         except OSError:  # macOS rejects socket options after a reset
             connection.close()
 

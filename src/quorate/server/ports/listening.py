@@ -56,8 +56,9 @@ class CannotListenError(Exception):
 class Listeners:
     """Sockets that accept connections, until they are closed."""
 
-    def __init__(self, *, is_trial: bool = False) -> None:
+    def __init__(self, *, is_trial: bool = False, held: Sequence[socket.socket] = ()) -> None:
         self.is_trial = is_trial
+        self._held = held
         self.sockets: list[socket.socket] = []
         self.names: list[Address] = []
         """Host names among the given addresses, which are looked up periodically."""
@@ -71,7 +72,7 @@ class Listeners:
 
     def accepts(self, host: HostAddress, port: int) -> bool:
         """Whether one of the sockets accepts connections to this address."""
-        for listening in self.sockets:
+        for listening in (*self._held, *self.sockets):
             bound = _bound(listening)
             takes_family = listening.family == host.family or _takes_both_families(listening)
             if (
@@ -130,6 +131,7 @@ async def listen(
     has_option: bool = True,
     given_by: str = "",
     is_trial: bool = False,
+    held: Sequence[socket.socket] = (),
 ) -> Listeners:
     """Listens on all of these addresses.
 
@@ -142,11 +144,12 @@ async def listen(
             changing that option.
         is_trial: only binds the sockets, which does not keep a server from listening. A port of
             this user's node or proxy counts as free, because a restart releases it.
+        held: TCP sockets that the caller serves itself. Their addresses are not bound again.
 
     Raises:
         CannotListenError: one of them cannot be used.
     """
-    listeners = Listeners(is_trial=is_trial)
+    listeners = Listeners(is_trial=is_trial, held=held)
     option = f"--listen-{kind}" if has_option and not given_by else ""
     try:
         # Bind wildcard addresses first, since they cover other addresses.

@@ -22,6 +22,12 @@ async def resolved(addresses: Sequence[str]) -> list[str]:
     ]
 
 
+async def addresses_to_bind(addresses: Sequence[str]) -> list[str]:
+    """Returns the local IP addresses of listen addresses, except those that a wildcard covers."""
+    own = list(dict.fromkeys(filter(is_own, await resolved(addresses))))
+    return [each for each in own if not any(_covers(one, each) for one in own if one != each)]
+
+
 async def why_not_served(
     kind: str,
     advertised: str,
