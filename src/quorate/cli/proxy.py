@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import os
 
 import click
 
@@ -128,6 +127,15 @@ _LEAST_BUFFER_BYTES = 8 * MIB
     help="Do not start, but check the options, certificates and addresses. Works beside a running "
     "proxy of the same user.",
 )
+# The installer's trial inherits no sockets, so it tells --check which ports systemd holds.
+@click.option(
+    "--held-port",
+    "held_ports",
+    type=WholeNumber(min=1),
+    multiple=True,
+    envvar="QUORATE_PROXY_HELD_PORTS",
+    hidden=True,
+)
 @log_format_option
 @cluster_options
 def proxy(  # noqa: PLR0913 - its options
@@ -146,6 +154,7 @@ def proxy(  # noqa: PLR0913 - its options
     sentinel_address: str | None,
     insecure: bool,
     check: bool,
+    held_ports: tuple[int, ...],
     log_format: str,
 ) -> None:
     """Presents a cluster as a single Redis server that survives node failures.
@@ -184,7 +193,7 @@ def proxy(  # noqa: PLR0913 - its options
         )
         _check(config)
         if check:
-            _check_addresses(config)
+            _check_addresses(config, held_ports)
             click.echo(f"the proxy for {','.join(servers)} can start")
             for address in asyncio.run(addresses_to_bind(config.client_addresses)):
                 click.echo(
@@ -238,17 +247,13 @@ def _check(config: ProxyConfig) -> None:
             )
 
 
-def _check_addresses(config: ProxyConfig) -> None:
-    """Tries the addresses that the proxy would bind itself.
-
-    The installer's trial inherits no sockets, so it names systemd's ports in QUORATE_HELD_PORTS.
-    """
-    held_ports = os.environ.get("QUORATE_HELD_PORTS", "").split(",")
-    held_ports += [str(parse_address(each).port) for each in config.held.addresses]
+def _check_addresses(config: ProxyConfig, held_ports: tuple[int, ...]) -> None:
+    """Tries the addresses that the proxy would bind itself."""
+    held_ports += tuple(parse_address(each).port for each in config.held.addresses)
     own = [
         each
         for each in config.listen
-        if str(parse_address(each).port) not in held_ports
+        if parse_address(each).port not in held_ports
         or not asyncio.run(addresses_to_bind([each]))  # then `check_ports` explains what is wrong
     ]
     unix = config.unix_socket
