@@ -20,6 +20,7 @@ from tests.deploy.deployments import (
     unit_settings,
 )
 
+from quorate.cli.proxy import DEFAULT_ADDRESS
 from quorate.node.settings import NodeSettings
 
 
@@ -133,6 +134,15 @@ def test_journal_outlives_its_proxy():
     pod = manifest("proxy-sidecar.yaml")["spec"]["template"]["spec"]
     kept = [volume["name"] for volume in pod["volumes"] if "emptyDir" in volume]
     assert any({"name": name, "mountPath": "/tmp"} in sidecar()["volumeMounts"] for name in kept)
+
+
+def test_proxy_restarts_behind_its_socket_but_does_not_require_it():
+    # While a proxy holds the port itself, the socket cannot start.
+    service = unit_settings("quorate-proxy.service")
+    assert "quorate-proxy.socket" in set(service["Wants"].split()) & set(service["After"].split())
+    assert service["RestartKillSignal"] == "SIGINT"
+    assert not service.keys() & {"Requires", "KillSignal"}
+    assert unit_settings("quorate-proxy.socket")["ListenStream"] == DEFAULT_ADDRESS
 
 
 def test_unit_suits_an_archive_on_a_share():

@@ -3,6 +3,7 @@
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -40,6 +41,8 @@ class Machine:
         self.root, self.checkout = root, root / "checkout/deploy/systemd"
         self.state, self.link = root / "var/lib/quorate", root / "usr/local/bin/quorate"
         client, peer, proxy, http = free_ports(4)
+        self.proxy_port = proxy
+        self.socket_unit = root / "etc/systemd/system/quorate-proxy.socket"
         self.member = Member(NodeId(1), f"127.0.0.1:{peer}", f"127.0.0.1:{client}")
         for path in (DEPLOY / "systemd").glob("*"):
             if path.is_file():
@@ -88,6 +91,16 @@ class Machine:
         self.write(venv / "bin/quorate", f"#!/bin/sh\n{script}\n")
         (venv / ".installed").touch()
         return venv / "bin/quorate"
+
+    def listen_at(self, options):
+        unit = self.checkout / "quorate-proxy.service"
+        self.write(unit, re.sub(r"(--listen-http \S+).*", rf"\1 {options}", unit.read_text()))
+
+    def held_addresses(self):
+        return re.findall(r"^ListenStream=(.*)", self.socket_unit.read_text(), re.MULTILINE)
+
+    def has_stopped_socket(self):
+        return "stop quorate-proxy.socket" in (self.root / "systemctl.log").read_text()
 
     def installed(self):
         files = [path for path in self.root.glob("etc/**/*") if path.is_file()]
@@ -141,6 +154,42 @@ def test_a_proxy_is_checked_with_the_drop_ins_of_its_machine(machine):
     drop_in = machine.root / "etc/systemd/system/quorate-proxy.service.d/override.conf"
     machine.write(drop_in, "[Service]\r\nEnvironment=QUORATE_PROXY_TIMEOUT=soon\r\n")
     assert "QUORATE_PROXY_TIMEOUT" in machine.reject("proxy")
+
+
+def test_the_socket_unit_follows_the_addresses_of_the_proxy(machine):
+    port, (other,) = machine.proxy_port, free_ports(1)
+    machine.accept("proxy")
+    assert machine.held_addresses() == [f"127.0.0.1:{port}"]
+    machine.listen_at(
+        f"--insecure --listen 127.0.0.1:{port} --listen 0.0.0.0:{port} --listen 127.0.0.2:{other}"
+    )
+    machine.accept("proxy")
+    assert machine.held_addresses() == [f"0.0.0.0:{port}", f"127.0.0.2:{other}"]
+    assert machine.has_stopped_socket()
+    machine.listen_at(f"--unix-socket {machine.root}/s")
+    machine.accept("proxy")
+    assert not machine.socket_unit.exists()
+
+
+def test_a_port_counts_as_free_only_if_the_socket_unit_holds_it(machine):
+    address = ("127.0.0.1", machine.proxy_port)
+    with socket.create_server(address):
+        assert "already in use" in machine.reject("proxy")
+    machine.accept("proxy")
+    with socket.create_server(address):
+        machine.accept("proxy")
+        machine.add_build(f'exec {machine.link.readlink()} "$@"')
+        machine.accept("program")
+        machine.listen_at(f"--insecure --listen 192.0.2.1:{machine.proxy_port}")
+        assert "does not have that address" in machine.reject("proxy")
+    assert not machine.has_stopped_socket()
+
+
+def test_a_program_that_accepts_no_sockets_gets_no_socket_unit(machine):
+    machine.add_build("echo the proxy can start")
+    machine.accept("program")
+    machine.accept("proxy")
+    assert not machine.socket_unit.exists()
 
 
 @pytest.mark.parametrize(

@@ -77,7 +77,7 @@ def test_each_machine_gets_only_its_own_secrets():
     done = shell(f"{steps}\n{printed_command(f'operate/{PAGE}', './install proxy')}")
     assert done.returncode == 0, done.stderr
     common = {"apply", "quorate-0.whl", "ca.crt"}
-    assert sent_to("10.0.0.10").keys() == common | {"quorate-proxy.service"}
+    assert sent_to("10.0.0.10").keys() == common | {"quorate-proxy.service", "quorate-proxy.socket"}
     common |= {"quorate@.service", "quorate-time-sync.target", "quorate.toml", "admin-password"}
     for node in (1, 2, 3):
         files = sent_to(f"10.0.0.{node}")
