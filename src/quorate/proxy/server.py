@@ -116,7 +116,7 @@ def run_proxy(config: ProxyConfig) -> bool:
 
 async def _serve(config: ProxyConfig) -> bool:
     paths = [] if config.unix_socket is None else [config.unix_socket.path]
-    addresses = [*await resolved(config.listen), *paths]
+    addresses = [*await resolved(config.client_addresses), *config.held.paths, *paths]
     return await _ProxyServer(
         config, addresses
     ).run()  # its core starts timers, so it needs a running loop
