@@ -13,10 +13,10 @@ from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.route import BatchSession, KnownCluster, Route
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.proxy.core.counters import ProxyCounters
-from quorate.proxy.core.journal import Journal
 from quorate.proxy.core.proxy import RedisProxy
-from quorate.proxy.core.recovery import MAX_AGE_US
 from quorate.proxy.core.settings import ProxySettings
+from quorate.proxy.core.takes.journal import Journal
+from quorate.proxy.core.takes.recovery import MAX_AGE_US
 from quorate.proxy.journal_files import JournalFiles
 from quorate.simulator.client_drivers import SimulatedClientLinks
 from quorate.simulator.machines.process import ClientProcess

@@ -4,7 +4,7 @@ import pytest
 from tests.proxy.rig import Rig, crash_before_reply, inline
 
 from quorate.kv.reads import read
-from quorate.proxy.core.resends import RESEND_WAIT_US
+from quorate.proxy.core.libraries.resends import RESEND_WAIT_US
 
 GLIDE, REDIS_RS, SE_REDIS = "GlidePy 2.7", "redis-rs 1.6.0", "SE.Redis 2.13"
 JOB = """'{"class":"Job","jid":"a"}'"""

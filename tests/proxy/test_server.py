@@ -18,7 +18,7 @@ from tests.support.eventually import eventually
 from tests.support.running import QUORATE, quorate
 from tests.support.steady import real_timeouts
 
-from quorate.proxy.core.client import TIMED_OUT_AFTER_US
+from quorate.proxy.core.connection.client import TIMED_OUT_AFTER_US
 from quorate.runtime.net.local_ports import free_ports
 from quorate.runtime.tls.certificate_authority import CertificateAuthority
 from quorate.wire.resp_client import encode_command

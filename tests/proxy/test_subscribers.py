@@ -5,7 +5,7 @@ import pytest
 from tests.proxy.rig import Rig
 
 from quorate.node.limits import NodeLimits
-from quorate.proxy.core.links import MAX_MOVES
+from quorate.proxy.core.links.shared import MAX_MOVES
 from quorate.simulator.cluster import SimulatedCluster
 from quorate.simulator.settings import HEALTHY
 from quorate.wire.resp_client import encode_command

@@ -3,7 +3,7 @@
 import pytest
 from tests.proxy.rig import Rig, crash_before_reply
 
-from quorate.proxy.core.pipeline import MAX_RETURNED_JOBS
+from quorate.proxy.core.libraries.deadlines import MAX_RETURNED_JOBS
 from quorate.wire.resp_client import encode_command
 from quorate.wire.resp_limits import MIB
 

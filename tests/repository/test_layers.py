@@ -34,12 +34,12 @@ def test_parts_of_the_proxy_assign_only_to_their_own_state():
         "client_links": {"self.sender"},
         "context": {"self._state", "state"},
         "input": {"parser"},
-        "links": {"self._meter"},
+        "shared": {"self._meter"},
         "open_transaction": {"self._state", "state"},
         "pinned": {"self._connections", "self._request", "self.core"},
         "waiters": {"calls"},
     }
-    for path in (ROOT / "src/quorate/proxy/core").glob("*.py"):
+    for path in (ROOT / "src/quorate/proxy/core").rglob("*.py"):
         owners = {
             ast.unparse(node.value)
             for node in ast.walk(ast.parse(path.read_text()))

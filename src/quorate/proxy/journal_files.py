@@ -1,4 +1,4 @@
-"""The files of the proxies' journals (see `core.journal`), in a directory that they share.
+"""The files of the proxies' journals (see `core.takes.journal`), in a directory that they share.
 
 A journal is mapped into memory, so a write needs no system call. The kernel keeps what a process
 has written there when the process dies, so no fsync is needed either. A proxy locks its file before
@@ -26,7 +26,7 @@ import zlib
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from quorate.proxy.core.journal import JournalFile
+from quorate.proxy.core.takes.journal import JournalFile
 
 _SUFFIX = ".journal"
 _VERSION_1, _VERSION_2 = b"quorate journal 1 ", b"quorate journal 2 "

@@ -45,7 +45,7 @@ from quorate.node.monitoring.metrics import family_lines
 from quorate.protocol.addresses import DEFAULT_PORT
 from quorate.proxy.certificates import Certificates, CertifiedDialer, TlsFiles
 from quorate.proxy.client_socket import ProxySocket
-from quorate.proxy.core.links import MAX_POOLED_LINKS, ReplyMeter
+from quorate.proxy.core.links.shared import MAX_POOLED_LINKS, ReplyMeter
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
 from quorate.proxy.core.watch import CHECK_PERIOD_US

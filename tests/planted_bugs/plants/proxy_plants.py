@@ -4,16 +4,16 @@ import fcntl
 
 from quorate.client.core.engine.interface import DriverCall
 from quorate.node.features.pubsub.history import History
-from quorate.proxy.core import writes
-from quorate.proxy.core.buffers import ClientBuffers
-from quorate.proxy.core.client import ProxyClient
-from quorate.proxy.core.habits import ClientHabits
-from quorate.proxy.core.invalidations import ClientInvalidations
-from quorate.proxy.core.late_messages import LateMessages, is_message
-from quorate.proxy.core.pipeline import Pipeline
-from quorate.proxy.core.recovery import Recovery
+from quorate.proxy.core.commands import writes
+from quorate.proxy.core.connection.buffers import ClientBuffers
+from quorate.proxy.core.connection.client import ProxyClient
+from quorate.proxy.core.connection.invalidations import ClientInvalidations
+from quorate.proxy.core.libraries.deadlines import Pipeline
+from quorate.proxy.core.libraries.habits import ClientHabits
+from quorate.proxy.core.links.late_messages import LateMessages, is_message
 from quorate.proxy.core.takes import kinds
 from quorate.proxy.core.takes.deliveries import Deliveries
+from quorate.proxy.core.takes.recovery import Recovery
 from quorate.proxy.core.takes.stream_entries import StreamEntries
 
 

@@ -26,9 +26,9 @@ In a client or the proxy:
 - The window of writes in flight protects the cluster's time (`protocol.overload`).
 - Limiting a link's batches in flight keeps each request cheap, and withholding new writes after a
   failure keeps their outcome certain (`client.core.pipelines.queues`).
-- A pipeline's deadline keeps clients from resending (`proxy.core.pipeline`).
-- Backpressure and discarding protect the proxy's memory (`proxy.core.buffers`).
-- Waiting for caches and subscriptions keeps the order between links (`proxy.core.writes`).
+- A pipeline's deadline keeps clients from resending (`proxy.core.libraries.deadlines`).
+- Backpressure and discarding protect the proxy's memory (`proxy.core.connection.buffers`).
+- Waiting for caches and subscriptions keeps the order between links (`proxy.core.commands.writes`).
 - Pauses between connection attempts protect starting nodes (`client.core.engine.search`).
 
 In a node's connections:

@@ -1,22 +1,21 @@
 """The proxy's logic, without I/O.
 
-`proxy` accepts clients. Start reading at `client`, which implements a client's life cycle and
-connects its parts: `input`, `output` and the limit on these `buffers`, the connection's `context`
-and `open_transaction`, the `grouping` of commands, the timeouts of its `pipeline`, the `execution`
-of its current command, its `client_links`, and the `invalidations` for its cache. A part's state
-changes only in its own methods.
+`proxy` accepts clients, and `watch` reports outages. Each package imports only from the rows below
+its own:
 
-`commands` decides how each command is executed, with the help of `writes`, `transactions`,
-`blocking`, `logins`, `client_commands`, `pool_checks`, `caches`, `asking`, `reserve` and
-`rejections`. Requests reach the nodes through `links`, `checks` and `pinned`. `waiters`,
-`late_messages` and the rules for `jobs` are shared by all clients. `takes` owns the jobs in flight.
+| package | contains |
+|---|---|
+| `commands` | how each command is executed |
+| `connection` | a client's life cycle. Start reading at `connection.client` |
+| `takes`, `libraries` | the jobs in flight; the timeouts and resends of client libraries |
+| `links`, `stream`, `jobs` | ways to the cluster; a client's bytes; rules for job libraries |
 
 **Links.** Each request goes to the cluster over one of four kinds of link:
 
-* `links`: shared by clients with the same login, database and protocol, for reads and writes.
-* `checks`: shared, for `AUTH`, `HELLO`, `SELECT` and `CLIENT`, whose effect the proxy keeps.
-* `client_links`: the client's own, for blocking commands and changes that no session can retry.
-* `pinned`: tied to one node, for subscriptions, `MONITOR` and tracked reads.
+* `links.shared`: shared by clients with the same login, database and protocol, for reads and writes.
+* `libraries.checks`: shared, for `AUTH`, `HELLO`, `SELECT` and `CLIENT`, which the proxy tracks.
+* `links.client_links`: the client's own, for blocking commands and changes that are not retried.
+* `links.pinned`: tied to one node, for subscriptions, `MONITOR` and tracked reads.
 
 Requests on different links can overtake each other. `writes`, `caches` and `invalidations` restore
 the order that applications rely on.

@@ -10,12 +10,12 @@ from quorate.client.core.errors import AuthenticationError
 from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.requests import LinkRequest, Repeat
 from quorate.node.monitoring.metrics import Samples, family_lines
-from quorate.proxy.core.client import ProxyClient, ProxyClients
-from quorate.proxy.core.commands import execute_next
-from quorate.proxy.core.journal import JournalDirectory
-from quorate.proxy.core.links import ProxyHost, describe_refusal
-from quorate.proxy.core.output import ClientSocket
+from quorate.proxy.core.commands.dispatch import execute_next
+from quorate.proxy.core.connection.client import ProxyClient, ProxyClients
+from quorate.proxy.core.links.shared import ProxyHost, describe_refusal
 from quorate.proxy.core.settings import ProxySettings
+from quorate.proxy.core.stream.output import ClientSocket
+from quorate.proxy.core.takes.journal import JournalDirectory
 from quorate.proxy.core.watch import ProxyWatch, oldest_wait_us
 from quorate.wire.resp_reply import encode_error
 

@@ -3,7 +3,7 @@
 The proxy's process calls `check` a few times a second, so that commands cost nothing extra.
 """
 
-from quorate.proxy.core.client import ProxyClients
+from quorate.proxy.core.connection.client import ProxyClients
 
 CHECK_PERIOD_US = 250_000
 STALL_US = 400_000

@@ -2,7 +2,7 @@
 
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.requests import LinkRequest, TakeRecord, Words
-from quorate.proxy.core.output import ClientOutput
+from quorate.proxy.core.stream.output import ClientOutput
 from quorate.proxy.core.takes.kinds import Kinds, without_attempt
 from quorate.proxy.core.takes.take import OpenTakes, Take, TakeStage
 

@@ -11,8 +11,8 @@ from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.pipelines.replies import RawParser
 from quorate.client.core.pipelines.requests import IN_SESSION, LinkRequest
 from quorate.client.core.pops import error_in
-from quorate.proxy.core.journal import Journal
-from quorate.proxy.core.links import ProxyHost, ProxyLinks
+from quorate.proxy.core.links.shared import ProxyHost, ProxyLinks
+from quorate.proxy.core.takes.journal import Journal
 from quorate.proxy.core.takes.stream_entries import StreamEntries
 from quorate.proxy.core.takes.take import OpenTakes, Take, TakeStage
 

@@ -16,10 +16,10 @@ from quorate.client.core.pipelines.requests import Words
 from quorate.client.core.pipelines.sender import Sender
 from quorate.protocol.replies import Shape, Shaped
 from quorate.protocol.stream_ids import format_id, make_id, previous_id
-from quorate.proxy.core.execution import Exchange
-from quorate.proxy.core.journal import Journal, Record
-from quorate.proxy.core.links import ProxyHost, user_of
+from quorate.proxy.core.links.execution import Exchange
+from quorate.proxy.core.links.shared import ProxyHost, user_of
 from quorate.proxy.core.takes.deliveries import Deliveries
+from quorate.proxy.core.takes.journal import Journal, Record
 from quorate.proxy.core.takes.kinds import GROUP_READ, GroupRead
 from quorate.wire.resp_reply import RespVersion, encode_reply
 

@@ -20,9 +20,9 @@ from quorate.client.core.engine.route import BatchSession, Profile, Route
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import Words
 from quorate.client.core.pops import is_nothing
-from quorate.proxy.core.execution import WaitQueue
-from quorate.proxy.core.journal import Journal, Record
-from quorate.proxy.core.links import user_of
+from quorate.proxy.core.links.execution import WaitQueue
+from quorate.proxy.core.links.shared import user_of
+from quorate.proxy.core.takes.journal import Journal, Record
 from quorate.proxy.core.takes.kinds import Kind
 
 

@@ -18,10 +18,10 @@ from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.interface import Core, DriverCall
 from quorate.client.core.engine.route import KnownCluster
 from quorate.protocol.replies import ErrorReply
-from quorate.proxy.core.journal import JournalFile
-from quorate.proxy.core.links import ProxyDriver, ReplyMeter
+from quorate.proxy.core.links.shared import ProxyDriver, ReplyMeter
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
+from quorate.proxy.core.takes.journal import JournalFile
 from quorate.replica.settings import SessionLimits
 from quorate.simulator.client_drivers import SimulatedClientLinks, SimulatedDriver, draw_route
 from quorate.simulator.cluster import SECOND_US, SimulatedCluster

@@ -10,7 +10,7 @@ from itertools import takewhile
 from quorate.client.core.engine.route import KnownCluster
 from quorate.client.core.pipelines.subscriber import MessageGap, SubscriberCore, SubscriberRequest
 from quorate.node.limits import NodeLimits
-from quorate.proxy.core.pinned import PING_PATIENCE_US
+from quorate.proxy.core.links.pinned import PING_PATIENCE_US
 from quorate.proxy.core.proxy import RedisProxy
 from quorate.proxy.core.settings import ProxySettings
 from quorate.simulator.checks.history import NEVER
