@@ -60,8 +60,7 @@ class ClientOutput:
         self._part_bytes = 0
         self.flushed_bytes = 0
         """How much was passed to the socket so far."""
-        self.on_accepted: Callable[[int], None] = lambda _: None
-        """Gets the total that the kernel has accepted, until it has all tracked replies."""
+        self._on_accepted: Callable[[int], None] | None = None
         self._tracked_end = 0  # where the last tracked reply ends; 0 once it is accepted
         self._is_reading = True
         self._is_socket_empty = True  # True only if nothing was sent since the socket said so
@@ -91,6 +90,10 @@ class ClientOutput:
     def count_buffers(self) -> int:
         size = self.unsent_bytes
         return size + len(self._held_pushes) if self._held_pushes else size
+
+    def report_to(self, on_accepted: Callable[[int], None]) -> None:
+        """Names who learns the total that the kernel has accepted, while replies are tracked."""
+        self._on_accepted = on_accepted
 
     def begin_tracking(self, replies: list[bytes]) -> int:
         """Returns the position at which these replies begin. They must be added next."""
@@ -155,11 +158,11 @@ class ClientOutput:
             self._socket.send(b"".join(parts))
 
     def report_accepted(self) -> None:
-        if self._tracked_end and self.is_connected:
+        if self._tracked_end and self.is_connected and self._on_accepted is not None:
             accepted_bytes = self.flushed_bytes + self._part_bytes - self.unsent_bytes
             if accepted_bytes >= self._tracked_end:
                 self._tracked_end = 0
-            self.on_accepted(accepted_bytes)
+            self._on_accepted(accepted_bytes)
 
     def keep_alive(self) -> None:
         """Sends a byte that restarts the client's read timeout. The client must ignore pushes.

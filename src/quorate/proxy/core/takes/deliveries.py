@@ -15,7 +15,7 @@ class Deliveries:
         """The takes of the running execution, which has to end with `reply` or `abandon`."""
         self._buffered: list[tuple[int, Take]] = []  # with the end of its reply in the output
         self._output, self._takes, self._kinds = output, takes, kinds
-        output.on_accepted = self._note_accepted
+        output.report_to(self._note_accepted)
 
     def track(self, request: LinkRequest) -> None:
         """Makes the link report each take in a request, and leave its return to the proxy."""

@@ -140,7 +140,7 @@ class Recovery:
     def _recover(self, login: Profile, records: list[Record]) -> _Steps:
         """If a request fails, as after a change of the password, the records wait again."""
         keys = [key for each in records for key in self._guarded_keys(each)]
-        self._takes.guarded_keys.update(keys)
+        self._takes.guard(keys)
         probe = LinkRequest([[b"DBSIZE"]], FREELY, login)  # identifies the cluster
         result, pin = (yield probe), self._links.route.pin
         self._takes.unsettle([])  # only now, so that a stop does not wait for an outage to end

@@ -84,7 +84,7 @@ class OpenTakes:
         self, route: Route, journal: Journal | None, give_back: Callable[[Take], None]
     ) -> None:
         self.route, self.journal, self.give_back = route, journal, give_back
-        self.created = 0
+        self._last_number = 0
         self.count = 0
         """The takes in a stage before `WITHDRAWN`."""
         self.unsettled = 0
@@ -99,15 +99,27 @@ class OpenTakes:
             record = journal.new_record(command, user, profile.database, profile.protocol)
         return Take(self, command, kind, profile, record)
 
+    def note_open(self) -> int:
+        """Counts a take, and returns a number that is higher than all earlier ones."""
+        self.count += 1
+        self._last_number += 1
+        return self._last_number
+
+    def note_end(self) -> None:
+        self.count -= 1
+
     def guards(self, commands: list[Words]) -> bool:
         """Whether these commands have to wait in `settled`."""
         keys = self.guarded_keys.keys()
         return bool(keys) and not all(map(keys.isdisjoint, commands))
 
+    def guard(self, keys: list[bytes]) -> None:
+        self.guarded_keys.update(keys)
+
     def unsettle(self, keys: list[bytes]) -> None:
         """Guards these keys, and keeps the proxy from being idle, until `settle`."""
         self.unsettled += 1
-        self.guarded_keys.update(keys)
+        self.guard(keys)
 
     def settle(self, keys: list[bytes]) -> None:
         self.unsettled -= 1
@@ -127,9 +139,7 @@ class Take:
     ) -> None:
         self._takes, self.record = takes, record
         self.command, self.kind, self.profile = command, kind, profile
-        takes.created += 1
-        takes.count += 1
-        self.number = takes.created
+        self.number = takes.note_open()
         self.stage = TakeStage.QUEUED
         self.reply = b""
         """The socket's buffer refers to the same object, so the job is in memory only once."""
@@ -140,11 +150,11 @@ class Take:
         before, self.stage, takes = self.stage, stage, self._takes
         assert stage in MOVES[before], "this stage cannot follow the present one"
         if stage >= TakeStage.WITHDRAWN:
-            takes.count -= 1
+            takes.note_end()
             if self.record is not None:
                 self.record.close()
         elif before == TakeStage.WITHDRAWN:
-            takes.count += 1
+            takes.note_open()
         if _is_unsettled(stage) != _is_unsettled(before):
             keys = self.kind.guarded_keys(self.command)
             (takes.unsettle if _is_unsettled(stage) else takes.settle)(keys)
