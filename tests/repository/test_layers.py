@@ -34,6 +34,7 @@ def test_parts_of_the_proxy_assign_only_to_their_own_state():
         "client_links": {"self.sender"},
         "context": {"self._state", "state"},
         "input": {"parser"},
+        "late_messages": {"backlog", "session"},
         "shared": {"self._meter"},
         "open_transaction": {"self._state", "state"},
         "pinned": {"self._connections", "self._request", "self.core"},
