@@ -106,7 +106,7 @@ def reject_resend_early(client: ProxyClient, handling: Handling) -> Exchange[Non
     pipeline, source = client.pipeline, client.input
     if handling in {Handling.WRITE, Handling.ALONE} or pipeline.has_written or pipeline.is_examined:
         return
-    pipeline.is_examined = True
+    pipeline.note_examined()
     while source.parse_ahead(_LOOK_AHEAD_BYTES, _LOOK_AHEAD_BYTES):
         pass
     commands = from_first_write(source.peek(source.waiting))

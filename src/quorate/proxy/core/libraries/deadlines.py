@@ -171,6 +171,9 @@ class Pipeline:
             self._habits.note_returned_job()
         return returns_job
 
+    def note_examined(self) -> None:
+        self.is_examined = True
+
     def note_first_writes(self, writes: FirstWrites) -> None:
         self.first_writes = writes
 
