@@ -33,6 +33,7 @@ from quorate.verification.swarm.workloads.proxy_libraries import (
 from quorate.wire.resp_client import ReplyParser, encode_command
 
 _JOBS, _CHANNEL = b"outages:jobs", b"outages:news"
+_TAKES = [[[b"BRPOP", _JOBS, b"0.2"]]] * 3 + [[[b"MULTI"], [b"RPOP", _JOBS], [b"EXEC"]]]
 _LENGTHS = (1, 1, 2, 10)
 _LEAVES_US = 50_000
 """How long a client that has timed out may need to disconnect."""
@@ -168,8 +169,8 @@ class _Taker(LibraryClient):
         yield from self._push(_JOBS, 1)
         if self._rng.random() < 0.5 and self._timeout_us and not self._stopped:
             self._run.begin_outage(self._timeout_us)
-        match (yield [[b"BRPOP", _JOBS, b"0.2"]]):
-            case [[_, bytes(job)]]:
+        match (yield self._rng.choice(_TAKES)):
+            case [[_, bytes(job)]] | [_, _, [bytes(job)]]:
                 self._run.received.append(job)
 
     def _time_out(self, timer: int) -> None:
