@@ -10,6 +10,7 @@ import pytest
 from tests.support.cluster import Connection
 from tests.support.running import QUORATE
 
+from quorate.proxy.server import FINISH_TIMEOUT_S
 from quorate.runtime.net.local_ports import free_ports
 from quorate.wire.resp_client import encode_command
 
@@ -62,6 +63,21 @@ def outcome(sockets, *options, **more):
 
 
 @pytest.mark.fresh_processes
+def test_subscriber_that_does_not_read_does_not_delay_a_restart(start_cluster, held):
+    """All clients waited for it for 20 s."""
+    servers = f"--servers={start_cluster(nodes=1).servers[0]}"
+    with (
+        activated([held], servers, "--timeout=0") as proxy,
+        Connection(held.getsockname()) as subscriber,
+        Connection(held.getsockname()) as publisher,
+    ):
+        subscriber.call("SUBSCRIBE", "c")
+        for _ in range(15):
+            publisher.call("PUBLISH", "c", bytes(1_000_000))
+        proxy.send_signal(signal.SIGINT)
+        assert proxy.wait(FINISH_TIMEOUT_S / 2) == 0
+
+
 def test_restart_closes_neither_the_port_nor_the_unix_socket(start_cluster, held, tmp_path):
     cluster, path = start_cluster(nodes=1), tmp_path / "s"
     options = [f"--servers={cluster.servers[0]}", "--timeout=0", "--drain-timeout=3600"]

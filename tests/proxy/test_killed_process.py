@@ -87,6 +87,19 @@ def test_client_that_has_stopped_reading_gets_at_most_one_job_twice(start_cluste
         assert len(left) + complete <= len(jobs) + is_killed
 
 
+def test_proxy_that_stops_returns_the_jobs_in_unsent_replies(start_cluster):
+    """It exited with 0, and left them in its journal."""
+    cluster = start_cluster(nodes=1)
+    with proxy_for(cluster) as (process, connect), cluster.connect(1) as direct:
+        direct.call("RPUSH", "l", LARGE)
+        (sleeper := connect()).send(encode_command("LPOP", "l"))
+        assert sleeper.socket.recv(1) == b"$"
+        process.send_signal(signal.SIGINT)
+        assert any("stopping" in line for line in process.stderr)
+        process.send_signal(signal.SIGINT)
+        assert (process.wait(), direct.call("LLEN", "l")) in {(0, 1), (1, 0), (1, 1)}
+
+
 def test_proxy_without_room_for_its_journal_serves_and_counts(start_cluster):
     (web,) = free_ports(1)
     with proxy_for(start_cluster(nodes=1), f"--listen-http=127.0.0.1:{web}") as (process, connect):

@@ -305,6 +305,15 @@ def test_other_proxy_returns_pops_and_leaves_the_rest_to_the_successor(rig, star
     assert (moved, left, len(entries)) == (0, 2, 2)
 
 
+def test_other_proxy_does_not_keep_a_journal_from_its_successor_in_an_outage(rig, start):
+    """The successor guarded nothing, so a worker found the job in `m`, and later again in `l`."""
+    start(address="127.0.0.1:7379")
+    take_and_die(rig, start(), "LMOVE l m LEFT LEFT", "RPUSH l a")
+    rig.leader.pause(2_200_000)
+    rig.run(1.2)
+    assert start().call("LLEN m; LLEN l") == [0, 1]
+
+
 def test_many_takes_are_returned_in_their_order_and_in_few_batches(rig, start):
     first, jobs = start(), [b"%d" % number for number in range(1_500)]
     first.call(f"RPUSH l {b' '.join(jobs).decode()}")

@@ -16,6 +16,10 @@ KINDS = {
     "pop": (f"RPUSH l '{TEXT}'", "LPOP l"),
     "blocking pop": (f"ZADD z 1 '{TEXT}'", "BZPOPMIN z 2"),
     "transaction": (f"RPUSH l '{TEXT}'", "MULTI; LPOP l; LPOP l; EXEC"),
+    "watching transaction": (
+        f"RPUSH l '{TEXT}'",
+        "SELECT 1; WATCH k; SELECT 0; MULTI; LPOP l; EXEC",
+    ),
     "pop beside writes": (f"RPUSH l '{TEXT}'", "SET k v; LPOP l; DEL k"),
     "move": (f"RPUSH l '{TEXT}'", "LMOVE l m LEFT LEFT"),
     "blocking move": (f"RPUSH l '{TEXT}'", "BLMOVE l m LEFT LEFT 2"),
@@ -118,6 +122,29 @@ def check_job_is_gone(scene):
         0,
     ]
     scene.proxy.kill()
+
+
+def test_takes_that_run_after_a_waiting_client_has_left_are_returned_too():
+    """They counted as declined, so entries that were read with `NOACK` were lost."""
+    rig = Rig()
+    client, other = rig.connect(), rig.connect()
+    for _ in range(200):
+        other.write(encode_command("RPUSH", "l", bytes(20_000)))
+    other.replies(200)
+    client.begin("; ".join(["LMOVE l m LEFT LEFT"] * 200))
+    rig.run(1.5)
+    assert other.call("LLEN l") != [0]
+    client.leave()
+    rig.run(2)
+    assert other.call("LLEN l; LLEN m") == [200, 0]
+
+
+def test_transaction_that_finds_nothing_is_answered_to_a_half_closed_client():
+    rig = Rig()
+    client = rig.connect()
+    client.begin("MULTI; LPOP l; EXEC; PING")
+    client.client.input_ended()
+    assert client.replies(4)[2:] == [[None], b"PONG"]
 
 
 def test_pops_of_a_transaction_return_in_their_order():

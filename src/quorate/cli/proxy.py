@@ -196,9 +196,7 @@ def proxy(  # noqa: PLR0913 - its options
             _check_addresses(config, held_ports)
             click.echo(f"the proxy for {','.join(servers)} can start")
             for address in asyncio.run(addresses_to_bind(config.client_addresses)):
-                click.echo(
-                    f"it would serve clients on {address}"
-                )  # deploy/systemd/apply reads this
+                click.echo(f"it would serve clients on {address}")  # the installer reads this
             return
         has_finished = run_proxy(config)
     except ConfigError as error:

@@ -57,7 +57,7 @@ class MappedFile:
         self.is_original = identity == _identity_of(descriptor, version)
         self.is_predecessors = not addresses or bool(self._addresses & self._directory.addresses)
         self._memory = mmap.mmap(descriptor, 0)
-        self._path, self._descriptor = path, descriptor
+        self.name, self._path, self._descriptor = path.name, path, descriptor
 
     def read(self) -> bytes:
         return self._memory[self._begin :]

@@ -78,6 +78,10 @@ HURRIED_FINISH_S = 1.0
 LAST_REPLIES_S = 0.5
 MAX_LAST_REPLIES_S = 10.0
 """The limit while a client keeps reading its errors. It would resend an unanswered pipeline."""
+LAST_RETURNS_S = 2.0
+"""Time to return the jobs of clients that have not read their replies."""
+STALLED_US = 150_000
+"""With a held socket, a client that is silent for this long does not delay the proxy's exit."""
 MAX_WARNINGS_PER_MINUTE = 20
 _FILES_PER_CLIENT = 4  # its socket, and its own link with a probe and a hedged connection
 _OTHER_FILES = 4 * MAX_POOLED_LINKS
@@ -117,9 +121,8 @@ def run_proxy(config: ProxyConfig) -> bool:
 async def _serve(config: ProxyConfig) -> bool:
     paths = [] if config.unix_socket is None else [config.unix_socket.path]
     addresses = [*await resolved(config.client_addresses), *config.held.paths, *paths]
-    return await _ProxyServer(
-        config, addresses
-    ).run()  # its core starts timers, so it needs a running loop
+    # The core starts timers, so it needs a running loop.
+    return await _ProxyServer(config, addresses).run()
 
 
 class _Stage(enum.Enum):
@@ -262,13 +265,26 @@ class _ProxyServer:
         self._client_listeners.close()
         self._http_listeners.close()
         log.info("stopping after answering the pending commands")
+        proxy.stop()
+        if self._config.held.sockets:  # all other clients wait until this proxy has exited
+            self._disconnect_stalled()
         await self._repeat_until_idle(proxy.stop)
         await self._give_up()
         has_doubts = proxy.has_doubts
+        if proxy.has_clients:
+            self._stage_ends_at = _seconds() + (
+                LAST_REPLIES_S if self._signals > 1 else LAST_RETURNS_S
+            )
+            await self._repeat_until_idle(proxy.disconnect_all)
+            has_doubts |= proxy.has_doubts
         proxy.close()
         log_outages(self._cluster.outages)
         await asyncio.sleep(_STOP_CHECK_S)  # the links end their sessions
         return not has_doubts
+
+    def _disconnect_stalled(self) -> None:
+        self._proxy.disconnect_stalled()
+        self.call_later(STALLED_US, self._disconnect_stalled)
 
     async def _give_up(self) -> None:
         proxy, latest = self._proxy, _seconds() + MAX_LAST_REPLIES_S

@@ -28,9 +28,10 @@ def is_pop(command: Sequence[bytes]) -> bool:
 
 def _pops_in(transaction: Sequence[bytes]) -> list[Sequence[bytes]]:
     """Returns a transaction's commands if all of them are pops, and otherwise none."""
-    if len(transaction) < 2 or not transaction[1].isdigit():  # it may span several databases
+    count_at, words_per_watch = (2, 4) if b"DATABASES" in transaction[1:2] else (1, 3)
+    if len(transaction) <= count_at or not transaction[count_at].isdigit():
         return []
-    pops, at = [], 2 + 3 * int(transaction[1])  # each watched key has three words
+    pops, at = [], count_at + 1 + words_per_watch * int(transaction[count_at])
     while at + 1 < len(transaction) and transaction[at + 1].upper() in POPS:
         if not transaction[at].isdigit():
             return []
@@ -41,7 +42,9 @@ def _pops_in(transaction: Sequence[bytes]) -> list[Sequence[bytes]]:
 
 def is_nothing(reply: object) -> bool:
     """Whether the reply to a pop or another take certainly hands out no element."""
-    return reply is None or reply == [] or is_error(reply)
+    if isinstance(reply, list):  # a transaction's has the reply to each pop
+        return not reply or (type(reply[0]) is not bytes and all(map(is_nothing, reply)))
+    return reply is None or is_error(reply)
 
 
 def error_in(reply: object) -> object:

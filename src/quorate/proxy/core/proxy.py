@@ -11,7 +11,7 @@ from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.requests import LinkRequest, Repeat
 from quorate.node.monitoring.metrics import Samples, family_lines
 from quorate.proxy.core.commands.dispatch import execute_next
-from quorate.proxy.core.connection.client import ProxyClient, ProxyClients
+from quorate.proxy.core.connection.client import Phase, ProxyClient, ProxyClients
 from quorate.proxy.core.links.shared import ProxyHost, describe_refusal
 from quorate.proxy.core.settings import ProxySettings
 from quorate.proxy.core.stream.output import ClientSocket
@@ -43,6 +43,7 @@ class RedisProxy:
         self._links = self._clients.links
         self.watch = ProxyWatch(self._clients)
         self._last_id = 0
+        self._progress: dict[int, tuple[int, int]] = {}  # by client id
         self._unknown_before_giving_up: int | None = None
 
     def accept(self, socket: ClientSocket, addresses: tuple[str, str]) -> ProxyClient:
@@ -107,13 +108,32 @@ class RedisProxy:
         for client in list(self._clients.by_id.values()):
             client.give_up()
 
-    def close(self) -> None:
+    def disconnect_stalled(self) -> None:
+        """Disconnects the clients that have neither sent nor read anything since the last call.
+
+        A client stays until the kernel has all replies to its writes, because it would resend them.
+        """
+        before, self._progress = self._progress, {}
+        for client in list(self._clients.by_id.values()):
+            output = client.output
+            is_answered = client.phase is Phase.ENDED and not output.unsent_bytes
+            if is_answered or (client.execution.is_idle and not client.pipeline.has_written):
+                progress = output.flushed_bytes - output.unsent_bytes, client.input.received_at
+                self._progress[client.id] = progress
+                if before.get(client.id) == progress:
+                    client.abort()
+
+    def disconnect_all(self) -> None:
+        """Begins to return the jobs in all unsent replies."""
         for client in list(self._clients.by_id.values()):
             client.abort()
+
+    def close(self) -> None:
+        self.disconnect_all()
         self._links.for_data.close()
         self._clients.checks.close()
         self._clients.waiters.close()
-        self._clients.recovery.stop()
+        self._clients.recovery.close()
         self._clients.late_messages.close()
 
     def check_cluster(self, report: Callable[[str], object]) -> None:

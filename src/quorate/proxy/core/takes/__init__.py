@@ -2,7 +2,8 @@
 
 A *take* is a command whose reply hands out a job. **It is delivered when the kernel has accepted
 the last byte of its reply. In every other ending its job is returned, or counted as lost.** The
-only exception is a client that did not want the reply.
+only exception is a client that did not want the reply: it has sent `CLIENT REPLY OFF`, or has
+disconnected right after a move or a group read that does not block.
 
 | module | answers the question |
 |---|---|

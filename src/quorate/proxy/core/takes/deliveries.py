@@ -1,4 +1,7 @@
-"""Follows one client's takes until the kernel has accepted their replies, or never will."""
+"""Follows one client's takes until the kernel has accepted their replies, or never will.
+
+`connection.client` reports the end of each execution, and of the connection.
+"""
 
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.requests import LinkRequest, TakeRecord, Words
@@ -14,6 +17,7 @@ class Deliveries:
         self.current: list[Take] = []
         """The takes of the running execution, which has to end with `reply` or `abandon`."""
         self._buffered: list[tuple[int, Take]] = []  # with the end of its reply in the output
+        self._was_waiting = False
         self._output, self._takes, self._kinds = output, takes, kinds
         output.report_to(self._note_accepted)
 
@@ -51,9 +55,9 @@ class Deliveries:
         output, answered = self._output, self.answered
         if has_left and any(each.kind.needs_reader for each in answered):
             output.discard_from_now_on()
-        elif not output.is_open:
+        elif not (output.is_open or self._was_waiting):
             self.decline()
-        elif answered:
+        elif answered and output.is_open:
             end = output.begin_tracking(replies)
             by_reply = {id(each.reply): each for each in answered}
             for reply in replies:
@@ -90,6 +94,7 @@ class Deliveries:
 
     def withdraw_unflushed(self, *, was_waiting: bool) -> None:
         """Keeps the replies that the proxy has held back from a client that has closed its side."""
+        self._was_waiting |= was_waiting
         held = [take for end, take in self._buffered if end > self._output.flushed_bytes]
         if held and (was_waiting or any(each.kind.needs_reader for each in held)):
             self._output.withdraw()
@@ -101,11 +106,13 @@ class Deliveries:
         """Ends the takes whose replies the kernel has not accepted.
 
         Args:
-            was_waiting: whether the client has shown that it wanted all its replies.
+            was_waiting: whether the client wanted all its replies, also to commands that have yet
+                to run. It shows that by staying for 0.9 s, the shortest timeout of any library.
         """
         buffered, self._buffered = self._buffered, []
+        self._was_waiting |= was_waiting
         for _, take in buffered:
-            if was_waiting or take.kind.needs_reader:
+            if self._was_waiting or take.kind.needs_reader:
                 take.abandon()
             else:
                 take.decline()

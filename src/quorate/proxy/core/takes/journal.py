@@ -49,6 +49,7 @@ _SMALLEST_BLOCK_BYTES: Final = 1024  # has room for most replies
 class JournalFile(Protocol):
     """Bytes that outlive their process. Only the holder of the file's lock has this object."""
 
+    name: str
     is_original: bool
     """False for a copy, whose owner may be alive, and after a reboot, which may lose writes."""
     is_predecessors: bool

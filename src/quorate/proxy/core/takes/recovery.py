@@ -29,13 +29,23 @@ from quorate.client.core.pipelines.requests import FREELY, LinkRequest, Words
 from quorate.protocol.replies import ErrorReply
 from quorate.proxy.core.counters import ProxyCounters
 from quorate.proxy.core.links.shared import ProxyHost, ProxyLinks, user_of
-from quorate.proxy.core.takes.journal import Journal, JournalDirectory, Record, cluster_of
+from quorate.proxy.core.takes.journal import (
+    Journal,
+    JournalDirectory,
+    JournalFile,
+    Record,
+    cluster_of,
+)
 from quorate.proxy.core.takes.kinds import UNDO, Kind, Kinds, without_attempt
 from quorate.proxy.core.takes.take import OpenTakes, Take
 
 SEARCH_INTERVAL_US = 1_000_000
 MAX_AGE_US = 30 * 60 * 1_000_000
 """An older record is given up, because its application has probably dealt with the loss."""
+REST_US = 30_000_000
+"""A journal that this proxy cannot recover is read only this often, because it may be large."""
+_UNLOCK_CHECK_US = 50_000
+_PROBE = [b"DBSIZE"]
 _FENCE = [b"LLEN", b"quorate:fence"]
 """A node that rejects this command still uses up its sequence number."""
 
@@ -59,6 +69,8 @@ class Recovery:
         self._logins = {b"default": Profile()}  # by user
         self._held: dict[Journal, list[Record]] = {}
         self._started: set[Record] = set()
+        self._rests: dict[str, int] = {}  # until when a file is not read again, by its name
+        self._is_probing = False
         host.call_later(0, self._search_regularly)
 
     def note_login(self, profile: Profile) -> None:
@@ -66,48 +78,88 @@ class Recovery:
         user = user_of(profile)
         earlier, self._logins[user] = self._logins.get(user), profile
         if earlier is None or earlier.login != profile.login:
+            self._rests = {}
             self._search()
 
     def stop(self) -> None:
-        """Also deletes this proxy's journal if it is empty. The links may still use any other."""
         self._directory = None
+
+    def close(self) -> None:
+        """Deletes this proxy's journal if it is empty. The links may still use any other."""
+        self.stop()
         if (own := self._takes.journal) is not None and not own.open_records:
             own.close()
 
     def _search_regularly(self) -> None:
         self._search()
-        if self._directory is not None:
-            for journal in filter(None, [self._takes.journal, *self._held]):
-                journal.renew()
-            self._host.call_later(SEARCH_INTERVAL_US, self._search_regularly)
+        for journal in filter(None, [self._takes.journal, *self._held]):
+            journal.renew()
+        self._host.call_later(SEARCH_INTERVAL_US, self._search_regularly)
 
-    def _search(self) -> None:
+    def _search(self, *, is_cluster_up: bool = False) -> None:
         if (directory := self._directory) is None:
             return
+        now = self._host.now()
+        self._rests = {name: until for name, until in self._rests.items() if until > now}
         for file in directory.take_orphans():
-            journal = Journal(directory, self._links.route.pin, self._counters)
-            records = journal.load(file)
-            if file.is_original:
-                self._held[journal] = records
+            if file.name in self._rests:
+                file.close(keep=True)
             else:
-                self._give_up(len(records), "its journal is a copy, or the machine has restarted")
-                file.close(keep=False)
-        for journal, records in list(self._held.items()):
-            self._start([each for each in records if each.block and each not in self._started])
-            if not any(each.block and each in self._started for each in records):
-                self._started.difference_update(self._held.pop(journal))
-                journal.close()
+                self._open(file, directory, is_cluster_up=is_cluster_up)
+        for records in self._held.values():
+            self._start(self._startable(records))
 
-    def _start(self, records: list[Record]) -> None:
-        cluster, by_user = cluster_of(self._links.route.pin), dict[bytes, list[Record]]()
+    def _open(self, file: JournalFile, directory: JournalDirectory, *, is_cluster_up: bool) -> None:
+        journal = Journal(directory, self._links.route.pin, self._counters)
+        records = journal.load(file)
+        if not file.is_original:
+            self._give_up(len(records), "its journal is a copy, or the machine has restarted")
+            file.close(keep=False)
+            return
+        startable = self._startable(records)
+        if not startable:
+            self._rests[file.name] = self._host.now() + REST_US
+        elif is_cluster_up or all(map(self._may_return, records)):
+            self._held[journal] = records
+            self._host.call_later(0, partial(self._unlock_when_idle, journal))
+            return
+        elif not self._is_probing:  # in an outage, it would keep the journal from its successor
+            self._is_probing = True
+            probe = LinkRequest([_PROBE], FREELY, self._logins[startable[0].user])
+            self._links.send_until_answered(probe, self._end_probe)
+        journal.close()
+
+    def _end_probe(self, _result: object) -> None:
+        self._is_probing = False
+        self._search(is_cluster_up=True)
+
+    def _unlock_when_idle(self, journal: Journal) -> None:
+        """Unlocks a journal as soon as nothing in it is in progress. Another proxy may need it."""
+        if any(each.block and each in self._started for each in self._held[journal]):
+            self._host.call_later(_UNLOCK_CHECK_US, partial(self._unlock_when_idle, journal))
+        else:
+            self._started.difference_update(self._held.pop(journal))
+            journal.close()
+
+    def _startable(self, records: list[Record]) -> list[Record]:
+        """Returns the records for which this proxy can do something. Gives up those too old."""
+        cluster, startable = cluster_of(self._links.route.pin), []
         for record in records:
+            if record.block is None or record in self._started:
+                continue
             if self._host.now() - record.written_at > MAX_AGE_US:
                 record.close()
                 self._give_up(1, "no proxy has served its user, cluster or address for 30 minutes")
             elif record.user not in self._logins or cluster not in {None, record.cluster}:
                 continue
             elif record.place or self._may_return(record):
-                by_user.setdefault(record.user, []).append(record)
+                startable.append(record)
+        return startable
+
+    def _start(self, records: list[Record]) -> None:
+        by_user: dict[bytes, list[Record]] = {}
+        for record in records:
+            by_user.setdefault(record.user, []).append(record)
         for user, own in by_user.items():
             self._started.update(own)
             self._advance(self._recover(self._logins[user], own), None)
@@ -141,7 +193,7 @@ class Recovery:
         """If a request fails, as after a change of the password, the records wait again."""
         keys = [key for each in records for key in self._guarded_keys(each)]
         self._takes.guard(keys)
-        probe = LinkRequest([[b"DBSIZE"]], FREELY, login)  # identifies the cluster
+        probe = LinkRequest([_PROBE], FREELY, login)  # identifies the cluster
         result, pin = (yield probe), self._links.route.pin
         self._takes.unsettle([])  # only now, so that a stop does not wait for an outage to end
         is_rejected = type(result) is NoRouteError and type(result.refusal) is AuthenticationError

@@ -1,13 +1,14 @@
 """The life cycle of a take: its stages and the legal moves.
 
-    QUEUED ◄─────► SENT ─────► ANSWERED ─► BUFFERED ─► DELIVERED
-      │             │              │           │
-      │             │              ├───────────┴─────► DECLINED
-      ▼             ▼              ▼
-    WITHDRAWN ◄─► ABANDONED ─► RETURNING ─► RETURNED
+    with a client:     QUEUED ◄─────► SENT ─────► ANSWERED ─► BUFFERED ─► DELIVERED
+                         │             │              │           │
+                         ▼             ▼              ▼           │
+    without one:     WITHDRAWN ◄─► ABANDONED ─► RETURNING ◄───────┘
+                                                      └─► RETURNED
 
 A take that was sent ends as `EMPTY` if it has found nothing, and as `LOST` if its outcome cannot be
-learnt. A return that fails also ends as `LOST`.
+learnt. A return that fails also ends as `LOST`. A reply that its client does not want is
+`DECLINED`. A take that continues an earlier one already has its reply, and skips `SENT`.
 
 The link makes the moves up to the reply, and `deliveries` decides whether the client gets it.
 """

@@ -9,6 +9,7 @@ is frozen. Requests that the network has delayed still arrive after their sender
 
 import operator
 import re
+import zlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -342,6 +343,7 @@ class _MemoryJournal:
 
     def __init__(self, host: ProxyProcess, data: bytearray) -> None:
         self.data = data
+        self.name = f"{zlib.crc32(data):x}"
         self.is_original = self.is_predecessors = True
         self.is_inherited = bool(data)
         self._host = host
