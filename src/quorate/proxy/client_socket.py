@@ -6,7 +6,7 @@ import socket
 from collections import deque
 from collections.abc import Callable
 from itertools import islice
-from typing import Final, cast
+from typing import Any, Final, cast
 
 from quorate.protocol.addresses import unix_address
 from quorate.proxy.core.proxy import RedisProxy
@@ -89,31 +89,38 @@ class ProxySocket(asyncio.Protocol):
         else:
             self._write(data)
 
-    def send_now(self, parts: list[bytes]) -> None:
-        self._pieces += parts
+    def send_now(self, parts: list[bytes]) -> bool:
+        size = 0
         for part in parts:
-            self._pieces_bytes += len(part)
-        if not self._is_stalled:
-            self._write_pieces()
+            size += len(part)
+        written = 0 if self._is_stalled else self._write_directly(parts)
+        if written < size:
+            self._pieces += parts
+            self._pieces_bytes += size
+            self._remove(written)
+            if not self._is_stalled:
+                self._write_pieces()
+        return not (self._is_stalled or self._pieces_bytes or self._transport_bytes)
+
+    def _write_directly(self, pieces: list[Any]) -> int:
+        """Returns how many bytes the kernel has accepted. None may overtake the transport's."""
+        if self._transport.is_closing() or self._transport.get_write_buffer_size():
+            return 0
+        self._transport_bytes = 0
+        try:
+            return os.writev(self._descriptor, pieces[:_MAX_PIECES_PER_WRITE])
+        except OSError:  # the transport waits for room, or reports the error
+            return 0
 
     def _write_pieces(self) -> None:
         transport = self._transport
-        while (unsent := self.unsent_bytes()) and not self._transport_bytes:
-            if transport.is_closing():
-                return
+        while self.unsent_bytes() and not (self._transport_bytes or transport.is_closing()):
             pieces = list(islice(self._pieces, _MAX_PIECES_PER_WRITE))
-            try:
-                written = os.writev(self._descriptor, pieces)
-            except OSError:  # the transport waits for room, or reports the error
-                written = 0
-            self._remove(written)
-            if written == unsent:
-                unsent = 0
-                break
+            self._remove(written := self._write_directly(pieces))
             if written < sum(map(len, pieces)):
                 self._write(bytes(self._pieces[0][:1]))
                 self._remove(1)
-        self._is_stalled = unsent > 0
+        self._is_stalled = self.unsent_bytes() > 0
         if self._is_stalled and not transport.is_closing():
             transport.set_write_buffer_limits(0)
         elif self._is_finished:

@@ -8,17 +8,17 @@ waits for room.
 """
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 from quorate.client.core.errors import is_error
 
-POPS = frozenset(
+POPS: Final = frozenset(
     b"""
     BLMPOP BLPOP BRPOP BZMPOP BZPOPMAX BZPOPMIN LMPOP LPOP RPOP SPOP ZMPOP ZPOPMAX ZPOPMIN
     """.split()
 )
-ATTEMPT = b"QUORATE.ATTEMPT"
-TRANSACTION = b"QUORATE.EXEC"
+ATTEMPT: Final = b"QUORATE.ATTEMPT"
+TRANSACTION: Final = b"QUORATE.EXEC"
 
 
 def is_pop(command: Sequence[bytes]) -> bool:
@@ -28,15 +28,20 @@ def is_pop(command: Sequence[bytes]) -> bool:
 
 def _pops_in(transaction: Sequence[bytes]) -> list[Sequence[bytes]]:
     """Returns a transaction's commands if all of them are pops, and otherwise none."""
-    count_at, words_per_watch = (2, 4) if b"DATABASES" in transaction[1:2] else (1, 3)
-    if len(transaction) <= count_at or not transaction[count_at].isdigit():
+    if len(transaction) < 4:
         return []
-    pops, at = [], count_at + 1 + words_per_watch * int(transaction[count_at])
+    pops, at = [], 2
+    if transaction[1] != b"0":  # it has watched keys
+        count_at, words_per_key = (2, 4) if transaction[1] == b"DATABASES" else (1, 3)
+        if not transaction[count_at].isdigit():
+            return []
+        at = count_at + 1 + words_per_key * int(transaction[count_at])
     while at + 1 < len(transaction) and transaction[at + 1].upper() in POPS:
         if not transaction[at].isdigit():
             return []
-        pops.append(transaction[at + 1 : at + 1 + int(transaction[at])])
-        at += 1 + len(pops[-1])
+        end = at + 1 + int(transaction[at])
+        pops.append(transaction[at + 1 : end])
+        at = end
     return pops if at == len(transaction) else []
 
 
@@ -44,7 +49,7 @@ def is_nothing(reply: object) -> bool:
     """Whether the reply to a pop or another take certainly hands out no element."""
     if isinstance(reply, list):  # a transaction's has the reply to each pop
         return not reply or (type(reply[0]) is not bytes and all(map(is_nothing, reply)))
-    return reply is None or is_error(reply)
+    return reply is None or (type(reply) is not bytes and is_error(reply))
 
 
 def error_in(reply: object) -> object:

@@ -8,7 +8,7 @@ outage, a write also waits for its connection's `late_messages`.
 from collections.abc import Callable
 from typing import Final
 
-from quorate.client.core.errors import OutcomeUnknownError, is_error
+from quorate.client.core.errors import OutcomeUnknownError
 from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
 from quorate.client.core.pipelines.requests import (
@@ -38,6 +38,8 @@ RESEND_ARRIVAL_US = 500_000
 _CHECK_US = 1_000
 _LONG_RUN_BYTES: Final = MANY_SCRIPTS * 4 * 1024 * 1024
 """Long runs need a buffer of this size, because each script may suddenly return a large job."""
+_ERROR: Final = 45  # "-"
+_IS_MESSAGE: Final = is_message  # compiled code looks a function up by its name
 _SCRIPT_BYTES: Final = len(b"SCRIPT")
 _LOOK_AHEAD_BYTES: Final = 1024 * 1024
 """A resend is recognized at its start if its reads before the first write are this short."""
@@ -72,7 +74,7 @@ def send_write(
         client.deliveries.track(request)
     try:
         replies: list[RawReply] = yield from client.links.sender.send(request)
-        if repeat is IN_SESSION and (client.habits.is_worker or is_error(replies[0].value)):
+        if repeat is IN_SESSION and (client.habits.is_worker or replies[0].data[0] == _ERROR):
             client.shared.jobs.observe_reply(run[0], replies[0].data)
             replies = yield from retry_in_reserve(client, run, commands, replies)
     except NoRouteError, OutcomeUnknownError:
@@ -96,7 +98,7 @@ def _request_for(
     request = client.request(run, repeat)
     request.is_put_back = client.pipeline.begin_write(commands)
     request.follows_write = client.pipeline.has_written
-    request.needs_outcome = is_message
+    request.needs_outcome = _IS_MESSAGE
     request.max_scripts = client.runs.max_scripts
     return request
 

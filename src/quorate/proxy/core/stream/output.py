@@ -14,10 +14,11 @@ class ClientSocket(Protocol):
 
     def send(self, data: bytes) -> None: ...
 
-    def send_now(self, parts: list[bytes]) -> None:
+    def send_now(self, parts: list[bytes]) -> bool:
         """Like `send`, but copies nothing, and passes as much as possible to the kernel at once.
 
-        Whenever the kernel accepts more of these bytes later, the socket calls `advance`.
+        Returns whether the kernel has all output. Whenever it accepts more of these bytes later,
+        the socket calls `advance`.
         """
 
     def unsent_bytes(self) -> int:
@@ -98,8 +99,9 @@ class ClientOutput:
     def begin_tracking(self, replies: list[bytes]) -> int:
         """Returns the position at which these replies begin. They must be added next."""
         self._end_keepalive()
-        begin = self.flushed_bytes + self._part_bytes
-        self._tracked_end = begin + sum(map(len, replies))
+        self._tracked_end = begin = self.flushed_bytes + self._part_bytes
+        for reply in replies:
+            self._tracked_end += len(reply)
         return begin
 
     def add_replies(self, replies: list[bytes]) -> int:
@@ -152,7 +154,7 @@ class ClientOutput:
         self.flushed_bytes += size
         self._is_socket_empty = False
         if self._tracked_end:
-            self._socket.send_now(parts)
+            self._is_socket_empty = self._socket.send_now(parts)
             self.report_accepted()  # at once, because a kill in between would duplicate a job
         else:
             self._socket.send(b"".join(parts))

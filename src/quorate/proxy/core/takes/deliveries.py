@@ -59,14 +59,20 @@ class Deliveries:
             self.decline()
         elif answered and output.is_open:
             end = output.begin_tracking(replies)
-            by_reply = {id(each.reply): each for each in answered}
-            for reply in replies:
-                end += len(reply)
-                if (take := by_reply.pop(id(reply), None)) is not None:
-                    take.buffer()
-                    self._buffered.append((end, take))
+            if len(replies) == 1 and replies[0] is answered[0].reply:  # the usual case
+                self._buffer(answered[0], end + len(replies[0]))
+            else:
+                by_reply = {id(each.reply): each for each in answered}
+                for reply in replies:
+                    end += len(reply)
+                    if (take := by_reply.pop(id(reply), None)) is not None:
+                        self._buffer(take, end)
         self.abandon()
         return output.add_replies(replies)
+
+    def _buffer(self, take: Take, end: int) -> None:
+        take.buffer()
+        self._buffered.append((end, take))
 
     def decline(self) -> None:
         """Ends an execution whose client does not want the replies."""
@@ -90,7 +96,7 @@ class Deliveries:
                 break
             take.deliver()
             count += 1
-        del self._buffered[:count]
+        self._buffered = self._buffered[count:]
 
     def withdraw_unflushed(self, *, was_waiting: bool) -> None:
         """Keeps the replies that the proxy has held back from a client that has closed its side."""

@@ -69,6 +69,9 @@ MOVES: Final = {
     TakeStage.RETURNING: (TakeStage.RETURNED, TakeStage.LOST),
     TakeStage.WITHDRAWN: (TakeStage.ABANDONED,),
 }
+_MOVE_BITS: Final = [
+    sum([1 << new for new in MOVES.get(old, ())]) for old in range(TakeStage.LOST + 1)
+]
 
 
 class OpenTakes:
@@ -111,8 +114,9 @@ class OpenTakes:
 
     def guards(self, commands: list[Words]) -> bool:
         """Whether these commands have to wait in `settled`."""
-        keys = self.guarded_keys.keys()
-        return bool(keys) and not all(map(keys.isdisjoint, commands))
+        return len(self.guarded_keys) > 0 and not all(
+            map(self.guarded_keys.keys().isdisjoint, commands)
+        )
 
     def guard(self, keys: list[bytes]) -> None:
         self.guarded_keys.update(keys)
@@ -149,7 +153,7 @@ class Take:
 
     def _move_to(self, stage: int) -> None:
         before, self.stage, takes = self.stage, stage, self._takes
-        assert stage in MOVES[before], "this stage cannot follow the present one"
+        assert _MOVE_BITS[before] >> stage & 1, "this stage cannot follow the present one"
         if stage >= TakeStage.WITHDRAWN:
             takes.note_end()
             if self.record is not None:

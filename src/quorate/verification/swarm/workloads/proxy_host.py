@@ -174,8 +174,9 @@ class ProxiedSocket:
         self._output += data
         self._scheduler.after(0, self._on_event)
 
-    def send_now(self, parts: list[bytes]) -> None:
+    def send_now(self, parts: list[bytes]) -> bool:
         self.send(b"".join(parts))
+        return not self.unsent_bytes()
 
     def unsent_bytes(self) -> int:
         return len(self._output)
