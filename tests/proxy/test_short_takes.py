@@ -67,6 +67,18 @@ def test_other_replies_are_sent_when_the_outage_ends(take, outage_s, options):
     assert b"job" in client.take()
 
 
+@pytest.mark.parametrize(
+    ("library", "take", "outage_s"),
+    [("sidekiq 8.1.7", "BRPOP queue:q 2", 3.5), ("redis-rb 6.0.0", "BRPOP queue:q 1", 1.5)],
+)
+def test_reply_is_not_held_for_a_client_that_times_out_without_disconnecting(
+    library, take, outage_s
+):
+    """Sidekiq's timeout passed meanwhile, so the job went to a connection that nobody read."""
+    _, client = take_in_outage(take, outage_s, library, before="RPUSH queue:q job")
+    assert b"job" in client.take()
+
+
 @pytest.mark.parametrize("timeout", [0, 6, 30])
 def test_healthy_take_is_never_delayed(timeout):
     rig = Rig()

@@ -303,8 +303,11 @@ class Pipeline:
         waited_us = now - self.waiting_since
         if not own_us or waited_us <= own_us + EMPTY_REPLY_US or self.has_written:
             return now
-        if library is UNNAMED or library.listens_us or self._habits.is_worker:
+        if library is UNNAMED or self._habits.is_worker:
             return now
+        is_sidekiq = self._habits.policy is OutagePolicy.FAIL_EVEN_IF_BLOCKING
+        if library.listens_us or library.times_blocking or is_sidekiq:
+            return now  # it would stay connected without reading, so it has a deadline instead
         usual_us = library.timeout_us
         if library.blocking_extra_us:
             usual_us = own_us + library.blocking_extra_us
