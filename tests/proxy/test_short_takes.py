@@ -69,7 +69,11 @@ def test_other_replies_are_sent_when_the_outage_ends(take, outage_s, options):
 
 @pytest.mark.parametrize(
     ("library", "take", "outage_s"),
-    [("sidekiq 8.1.7", "BRPOP queue:q 2", 3.5), ("redis-rb 6.0.0", "BRPOP queue:q 1", 1.5)],
+    [
+        ("redis-client(sidekiq_v8.1.7) 0.31.0", "BRPOP queue:q 2", 3.5),
+        ("redis-client(sidekiq_v8.1.7) 0.31.0", "BLPOP l 3", 3.5),
+        ("redis-rb 6.0.0", "BRPOP queue:q 1", 1.5),
+    ],
 )
 def test_reply_is_not_held_for_a_client_that_times_out_without_disconnecting(
     library, take, outage_s

@@ -38,6 +38,8 @@ class ClientLibrary(NamedTuple):
     """How long after a command's sending its reply counts, if it then keeps the connection."""
     times_blocking: bool = False
     """Whether an outage must fail a blocking command, because the library would time out."""
+    closes_late: bool = False
+    """Whether a blocking command's timeout leaves the connection open until its next use."""
     blocking_margin_us: int | None = None
     """How long after a blocking command's own timeout a reply still counts, if that is fixed."""
     blocking_extra_us: int = 0
@@ -52,6 +54,8 @@ class ClientLibrary(NamedTuple):
 UNNAMED = ClientLibrary()
 UNNAMED_GO_REDIS = ClientLibrary(times_whole_pipeline=True, blocking_extra_us=9_500_000)
 """It announces no name before 9.2, or with `DisableIdentity`."""
+REDIS_CLIENT = ClientLibrary(closes_late=True)
+"""The Ruby library that Sidekiq uses."""
 _NEVER_RESENDS = ClientLibrary(0, may_resend=False)
 _REDIS_PY_8 = ClientLibrary(4_500_000, ignores_pushes=True)
 _LIBRARIES = {
@@ -65,7 +69,10 @@ _LIBRARIES = {
     rb"redis-py\(celery": _REDIS_PY_8._replace(may_resend=False, is_celery_backend=True),
     rb"redis-py\S* [4-7]\.": ClientLibrary(0),
     rb"redis-py": _REDIS_PY_8,
-    rb"redis-rb|redis-client\(redis-rb": ClientLibrary(900_000, times_blocking=True),
+    rb"redis-rb|redis-client\(redis-rb": REDIS_CLIENT._replace(
+        timeout_us=900_000, times_blocking=True
+    ),
+    rb"redis-client": REDIS_CLIENT,
     rb"glide": ClientLibrary(may_resend=False, listens_us=200_000, blocking_margin_us=400_000),
     rb"redis-rs\S* [1-9]": ClientLibrary(may_resend=False, listens_us=450_000),
 }

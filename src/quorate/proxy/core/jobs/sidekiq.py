@@ -10,7 +10,7 @@ import re
 from typing import Final
 
 from quorate.client.core.pipelines.requests import Words
-from quorate.protocol.client_libraries import SIDEKIQ_JOB_FIELD, UNNAMED
+from quorate.protocol.client_libraries import REDIS_CLIENT, SIDEKIQ_JOB_FIELD, UNNAMED
 from quorate.proxy.core.jobs.rules import (
     FAIL,
     ClientTraits,
@@ -49,7 +49,7 @@ class SidekiqRules(JobRules):
     def outage_policy(self, name: bytes, command: Words, client: ClientTraits) -> OutagePolicy:
         """Since Sidekiq 7, a fetch that times out leaves its connection open until the next use."""
         is_fetch = name == b"BRPOP" and command[-1] == b"2" and command[1].startswith(b"queue:")
-        is_sidekiq = is_fetch and client.library == UNNAMED  # its own name has no entry either
+        is_sidekiq = is_fetch and client.library in (UNNAMED, REDIS_CLIENT)
         return OutagePolicy.FAIL_EVEN_IF_BLOCKING if is_sidekiq else FAIL
 
     def observe(self, name: bytes, command: Words) -> None:

@@ -305,9 +305,8 @@ class Pipeline:
             return now
         if library is UNNAMED or self._habits.is_worker:
             return now
-        is_sidekiq = self._habits.policy is OutagePolicy.FAIL_EVEN_IF_BLOCKING
-        if library.listens_us or library.times_blocking or is_sidekiq:
-            return now  # it would stay connected without reading, so it has a deadline instead
+        if library.listens_us or library.closes_late:  # it would stay connected without reading
+            return now
         usual_us = library.timeout_us
         if library.blocking_extra_us:
             usual_us = own_us + library.blocking_extra_us
