@@ -22,6 +22,8 @@ class Rig:
         """How many connections the proxy has opened to nodes."""
         self.sent = 0
         """How often the proxy has sent one or more requests to a node."""
+        self.streams = []
+        """All connections that the proxy has opened to nodes."""
         self.unreachable = set()
         """The addresses that the proxy cannot connect to."""
         self.held = None
@@ -41,11 +43,16 @@ class Rig:
         stream = dial(address, client)
         if address in self.unreachable:
             stream.close()
-        return _CountedStream(self, stream)
+        self.streams.append(_CountedStream(self, stream))
+        return self.streams[-1]
 
     @property
     def leader(self):
         return next((each for each in self.cluster.up if each.node.raft.is_leader), None)
+
+    @property
+    def followers(self):
+        return [each for each in self.cluster.up if each is not self.leader]
 
     def run(self, seconds):
         end = self.scheduler.now + round(seconds * 1e6)
@@ -92,6 +99,8 @@ class Rig:
 class _CountedStream:
     def __init__(self, rig, stream):
         self._rig, self._stream = rig, stream
+        self.is_dead = False
+        """Whether the network drops the requests on this connection."""
 
     def __getattr__(self, name):
         return getattr(self._stream, name)
@@ -101,7 +110,7 @@ class _CountedStream:
         if (held := self._rig.held) is not None and not held.data:
             held.data, self._rig.unreachable = data, {*self._rig.cluster.addresses}
             self._stream.close()
-        else:
+        elif not self.is_dead:
             self._stream.send_to_server(data)
 
 

@@ -290,6 +290,11 @@ class KeyValueMachine:
 
     def drop_subscribers(self) -> None:
         """Drops all nodes' subscriber counts, when the data is used to start a new cluster."""
+        named = self._keyspace.named_subscribers
+        for name in [*named.by_name]:
+            named.forget(name)
+        for node in [*named.since]:
+            named.drop(node, index=0)
         for node in [*self._keyspace.subscribers.nodes]:
             self._keyspace.subscribers.drop(node)
 

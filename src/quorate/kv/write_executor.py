@@ -57,6 +57,7 @@ from quorate.kv.formats.entries import (
 from quorate.kv.formats.reply_encoding import encode_reply
 from quorate.kv.formats.short_writes import Append, Delete, Put, ShortWrite
 from quorate.kv.formats.subscriptions import (
+    CountNamedSubscribers,
     CountSubscribers,
     DropSubscribers,
     SubscriberChange,
@@ -398,7 +399,8 @@ class WriteExecutor:
         return OK_REPLY
 
     def _change_subscribers(self, change: SubscriberChange) -> bytes:
-        if self._context.level < Since.MESSAGES:
+        is_named = isinstance(change, CountNamedSubscribers)
+        if self._context.level < (Since.NAMED_SUBSCRIBERS if is_named else Since.MESSAGES):
             return MALFORMED_REPLY
         self._context.steps = change_subscribers(change, self._keyspace, self._context.level)
         return OK_REPLY

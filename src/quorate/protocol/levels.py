@@ -155,3 +155,6 @@ class Since:
     """A small hash is packed even if some of its fields expire."""
     KEPT_FUNCTIONS: Final = 11
     """A call of a function that holds no state does not load its library, or pay for that."""
+
+    NAMED_SUBSCRIBERS: Final = 12
+    """A subscriber that has a name is counted exactly once while it moves between nodes."""

@@ -107,7 +107,7 @@ class SimulatedDriver[CoreT: Core]:
     def _drain(self) -> None:
         ready, client = self.core.take_ready(), self._client
         for number in ready.disconnect:
-            self._links.pop(number).close()
+            self._links.pop(number).close(encode_commands(ready.final_requests.get(number, [])))
         for connect in ready.connect:
             self._links[connect.number] = _Socket(self, connect, self._dial, self.new_parser())
             self._links[connect.number].dialed_at = self._timers.now
@@ -199,10 +199,14 @@ class _Socket:
         before, self._arrived_bytes = self._arrived_bytes, self.stream.arrived_bytes
         return before < min(self._arrived_bytes, self._awaited_bytes)
 
-    def close(self) -> None:
-        """Closes the connection, and reports no further events to the core."""
+    def close(self, last: bytes) -> None:
+        """Closes the connection after some last bytes, and reports no more events to the core."""
         self._driver = None
-        self.stream.close()
+        if last:
+            self.stream.send_to_server(last)
+            self.stream.close_when_sent(to_server=True)
+        else:
+            self.stream.close()
 
     def connected(self) -> None:
         if self._driver is not None:

@@ -72,7 +72,7 @@ def describe_rules(level: int, draft: int) -> str:
     return f"draft {draft} of level {level}" if draft else f"the released level {level}"
 
 
-LEVELS = Levels(1, 11)
+LEVELS = Levels(1, 12, draft=1)
 """The levels of this release."""
 
 LEVELS_WITHOUT_DRAFT = Levels(1, LEVELS.highest)

@@ -78,6 +78,12 @@ class BlockingConnection:
     def close(self) -> None:
         self._socket.close()
 
+    def probe_often(self) -> None:
+        """Makes the kernel end the connection within 15 s after the network has lost it."""
+        if self._socket.family != socket.AF_UNIX:
+            with contextlib.suppress(OSError):  # macOS, after a reset
+                keep_alive(self._socket, idle_s=10, interval_s=1, probes=5)
+
     def send_last(self, commands: Iterable[Sequence[bytes]]) -> None:
         """Sends final commands, as far as possible without blocking. `abort` won't drop them."""
         self._has_last_requests = True

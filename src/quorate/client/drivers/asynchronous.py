@@ -44,6 +44,13 @@ class AsyncDriver[CoreT: Core](LoopDriver[CoreT]):
             raise result
         return result
 
+    def wake_from_any_thread(self) -> None:
+        """Unlike `post`, this never moves the driver to the caller's event loop."""
+        self._posted.append(lambda core, now: core.wake(now))
+        if (loop := self._loop) is not None:
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(self._take_turn, ())
+
     async def wait_until(self, condition: Callable[[], object]) -> None:
         """Waits until all posted actions have run, and the condition holds after a turn."""
         loop = self.running_loop()

@@ -63,6 +63,8 @@ class SocketDriver[CoreT: Core](ABC):
     ) -> None:
         self.on_turn: Callable[[], object] | None = None
         """Called after each turn, for a core whose output is not limited to call outcomes."""
+        self.awaits_pushes = False
+        """Whether the kernel should notice quickly that an idle connection has failed."""
         self._new_core = new_core
         self._dialer = dialer
         self._cluster = cluster
@@ -273,6 +275,8 @@ class SocketDriver[CoreT: Core](ABC):
         if isinstance(result, Dialed):
             self._connections[number] = result.connection
             self._watch(number, result.connection)
+            if self.awaits_pushes:
+                result.connection.probe_often()
             core.connected(number, now, result.login, result.connection.distance_us())
         else:
             problem = self._dialer.lasting_problem(result)

@@ -9,6 +9,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 from quorate.client.core.engine.route import KnownCluster
@@ -58,6 +59,9 @@ class SubscriberThread:
         self._driver = BlockingDriver(lambda: core, dialer, cluster)
         self._core = self._driver.core
         self._driver.on_turn = self._notify
+        self._driver.awaits_pushes = True
+        if reader is None:
+            core.heartbeat.wake = partial(self._driver.post_to_reader, SubscriberCore.wake)
         self._bell = bell
         self._reader = reader
         self._changed = threading.Condition(self._driver.lock)
@@ -159,6 +163,8 @@ class AsyncSubscriber:
     def __init__(self, core: SubscriberCore, dialer: Dialer, cluster: KnownCluster) -> None:
         self._core = core
         self._driver = AsyncDriver(lambda: core, dialer, cluster)
+        self._driver.awaits_pushes = True
+        core.heartbeat.wake = self._driver.wake_from_any_thread
         self.on_close: Callable[[AsyncSubscriber], object] = lambda _: None
         self._awaited: set[SubscriberRequest] = set()
         self._process = os.getpid()

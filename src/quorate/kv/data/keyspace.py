@@ -10,6 +10,7 @@ from typing import Final
 
 from quorate.kv.data.database import Database
 from quorate.kv.data.deadlines import NEVER, Clock
+from quorate.kv.data.events.named_subscribers import NamedSubscribers
 from quorate.kv.data.events.notifier import Notifier
 from quorate.kv.data.events.records import SettingsChanged
 from quorate.kv.data.events.stream import EventStream
@@ -110,6 +111,7 @@ class Keyspace:
         """Whether a nested recording has requested a rollback of the outermost one."""
         self._ledger = Ledger()
         self.subscribers = SubscriberCounts(self._ledger)
+        self.named_subscribers = NamedSubscribers(self.subscribers)
         self._dropped: deque[Database] = deque()
         self._most_bytes = MAX_EXCESS_BYTES
         self._journal = Journal()
@@ -120,8 +122,7 @@ class Keyspace:
         self.feeds = FeedStreams(self.databases, self.clock, self.tokens, self.events, self._ledger)
         self.has_feeds = False
         self._old_feeds = NO_FEEDS
-        self._recordings = 0
-        self._old_size = self._old_token = 0
+        self._recordings = self._old_size = self._old_token = 0
         self._old_next_ms = NEVER
         self._recorded_drops: list[Database] = []
         self._old_databases: list[tuple[Database, LastChanges]] = []

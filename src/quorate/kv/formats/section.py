@@ -27,7 +27,7 @@ from quorate.kv.data.types.sorted_value import SortedSet
 from quorate.kv.data.types.streams.stream import Stream
 from quorate.kv.data.use_counters import CountersPart
 from quorate.kv.data.values import LastChanges
-from quorate.kv.formats.subscriptions import SavedRows
+from quorate.kv.formats.subscriptions import SavedNames, SavedRows
 
 MORE_OF_STRING: Final = -1
 END_OF_STRING: Final = -2
@@ -87,6 +87,8 @@ class Section(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     """The state of the memory reserve (since level 8)."""
     packing_position: Annotated[int, msgspec.Meta(ge=0)] | None = None
     """See `Keyspace.packing_position` (since level 9)."""
+    named_subscribers: SavedNames | None = None
+    """Since level 12. These sections come after those with `subscribers`."""
 
 
 _decoder = msgspec.msgpack.Decoder(Section)

@@ -35,7 +35,13 @@ from quorate.kv.formats.section import (
     packed_in,
     packed_part,
 )
-from quorate.kv.formats.subscriptions import SavedRows, restore_rows, saved_rows
+from quorate.kv.formats.subscriptions import (
+    SavedRows,
+    restore_names,
+    restore_rows,
+    saved_names,
+    saved_rows,
+)
 
 SECTION_BYTES: Final = 64 * 1024
 """A section ends after the value that brings it to this size."""
@@ -83,7 +89,11 @@ def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterato
         small.append(encode_section(Section(*head, 0, [], reserve=reserve)))
     if (position := keyspace.packing_position) is not None:
         small.append(encode_section(Section(*head, 0, [], packing_position=position)))
-    return chain(rest, small, _sections_with_keys(head, walks, cuts_strings=cuts_strings))
+    names = (
+        encode_section(Section(*head, 0, [], named_subscribers=part))
+        for part in saved_names(keyspace)
+    )
+    return chain(rest, names, small, _sections_with_keys(head, walks, cuts_strings=cuts_strings))
 
 
 def _sections_without_keys(
@@ -208,6 +218,8 @@ def _restore_all_but_keys(contents: Section, keyspace: Keyspace) -> None:
         keyspace.scripts.restore(contents.script)
     if contents.subscribers is not None:
         restore_rows(contents.subscribers, keyspace)
+    if contents.named_subscribers is not None:
+        restore_names(contents.named_subscribers, keyspace)
     if contents.reserve is not None:
         keyspace.reserve.restore(contents.reserve)
     if contents.packing_position is not None:
@@ -240,7 +252,7 @@ def digest(keyspace: Keyspace, users: Users) -> bytes:
         checksum.update(_encoder.encode(part))
     for script in keyspace.scripts.saved():
         checksum.update(_encoder.encode(script))
-    for rows in saved_rows(keyspace):
+    for rows in chain(saved_rows(keyspace), saved_names(keyspace)):
         checksum.update(_encoder.encode(rows))
     if keyspace.tokens.last:
         checksum.update(_encoder.encode(keyspace.tokens.last))

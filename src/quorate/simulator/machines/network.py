@@ -364,9 +364,9 @@ class ClientStream:
         """Closes only the client's side, after everything that the client has sent."""
         self._arrive(to_server=True, action=partial(self._server.stream_ended, self))
 
-    def close_when_sent(self) -> None:
-        """Closes the connection once the client has received everything sent so far."""
-        self._arrive(to_server=False, action=self.close)
+    def close_when_sent(self, *, to_server: bool = False) -> None:
+        """Closes the connection once one end has received everything sent to it so far."""
+        self._arrive(to_server=to_server, action=self.close)
 
     def close(self) -> None:
         """Closes the connection. Each end notices after a delay, and data in flight is lost."""

@@ -39,6 +39,7 @@ DIRECT_QUERY: Final = ClusterQuery(b"QUORATE.DIRECT")
 SERVERS_QUERY: Final = ClusterQuery(b"QUORATE.SERVERS")
 USER_QUERY: Final = ClusterQuery(b"QUORATE.CLUSTER")
 """Asks for the connection's user and for the members. Only nodes with batch sessions support it."""
+_KNOWN_SILENT_US: Final = 5_000_000
 
 
 class ClusterView:
@@ -67,6 +68,7 @@ class ClusterView:
         """The user that the core's connections are logged in as."""
         self.leader: str | None = None
         """The leader that a node has named last."""
+        self.follows_leader = route.follows_leader
         self._route = route
         self._servers = servers
         self._cluster_search = cluster_search
@@ -158,7 +160,7 @@ class ClusterView:
         """Records the `best_node` according to the node `at`; returns whether to connect to it."""
         if best == at:
             self._route.cluster.missed_leader = None
-        return self._route.follows_leader and self._servers.learn_leader(best, at=at)
+        return self.follows_leader and self._servers.learn_leader(best, at=at)
 
     def learn_members(self, query: ClusterQuery, reply: ReceivedReply, *, at: str) -> bool:
         """Records the reply to `SERVERS_QUERY` or `USER_QUERY` from the node `at`.
@@ -193,6 +195,11 @@ class ClusterView:
             self._seen_choice = choice
             self._servers.suggest(choice)
 
+    def silent_nodes(self, now: int) -> list[str]:
+        """Returns the nodes for which a core has just waited in vain."""
+        times = self._route.cluster.timed_out_at.copy()
+        return [server for server, at in times.items() if now < at + _KNOWN_SILENT_US]
+
     def share_choice(self, server: str, *, is_leader: bool) -> None:
         """Tells other cores to start at this node.
 
@@ -201,11 +208,12 @@ class ClusterView:
         """
         self._share_members(server)
         self._seen_choice = server
+        self._route.cluster.timed_out_at.pop(server, None)
         if is_leader:
             self._route.cluster.missed_leader = None
-        if self._route.follows_leader:
+        if self.follows_leader:
             self._route.cluster.leader = server
-        if not (is_leader and self._route.follows_leader) or server == self._seen_near:
+        if not (is_leader and self.follows_leader) or server == self._seen_near:
             self._route.cluster.preferred = server
 
     def share_failure(self, server: str) -> None:
@@ -227,7 +235,7 @@ class ClusterView:
             self._seen_members = shared.members
 
     def _shared_choice(self) -> str:
-        leader = self._route.cluster.leader if self._route.follows_leader else None
+        leader = self._route.cluster.leader if self.follows_leader else None
         return leader or self._route.cluster.preferred
 
 

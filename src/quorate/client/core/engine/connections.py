@@ -36,6 +36,7 @@ from quorate.client.core.engine.cluster_view import (
 )
 from quorate.client.core.engine.deadlines import NEVER
 from quorate.client.core.engine.failures import FailureLog
+from quorate.client.core.engine.heartbeats import Heartbeat
 from quorate.client.core.engine.interface import Arguments, CallOutcome, ClerkReady
 from quorate.client.core.engine.nearest import REVIEW_US
 from quorate.client.core.engine.orders import DriverOrders
@@ -105,7 +106,6 @@ class ServerConnections:
         """Whether the current node leads, or has answered a request that needs the cluster."""
         self._settings = route.settings
         self._may_hedge = route.hedges
-        self._follows_leader = route.follows_leader
         self._may_move = route.may_move
         self._nearest = route.cluster.nearest
         self._measuring: dict[int, str] = {}
@@ -214,7 +214,7 @@ class ServerConnections:
     def _review(self, current: _ServingConnection, now: int) -> None:
         """Sends the cluster queries that are due, and looks for a nearer node."""
         queries: list[ClusterQuery] = []
-        if not self._follows_leader:
+        if not self._view.follows_leader:
             self.approach_near_node(now)
         else:
             self._nearest.reconsider(self._servers.members.addresses, self._view.leader, now)
@@ -444,8 +444,15 @@ class ServerConnections:
             self._servers.prefer_to_resume(connection.server)
         self._mark_failed(connection, str(refusal), now)
 
-    def avoid_node(self, number: int) -> bool:
-        """Records that a node lacks what the core needs; returns whether all others were tried."""
+    def avoid_node(self, number: int, now: int) -> bool:
+        """Records that a node lacks what the core needs; returns whether all others were tried.
+
+        A node that another core has found silent counts as tried.
+        """
+        for server in self._view.silent_nodes(now):
+            if server != self._serving[number].server:
+                self._servers.avoid(server)
+                self._servers.mark_unreachable(server)
         return self._servers.avoid(self._serving[number].server)
 
     def take_unread(self, number: int, refusal: ErrorReply, now: int) -> Unanswered:
@@ -545,6 +552,19 @@ class ServerConnections:
         """Lets a connection drain, so that further requests are sent on a new connection."""
         if self._serving[number] is self._current:
             self._resume_search(now)
+
+    def leave_silent_node(self, now: int) -> None:
+        """Fails the current connection, because other cores have found its node silent."""
+        if self._current is not None:
+            self._mark_silent(self._current, now)
+
+    def spread(self, heartbeat: Heartbeat, now: int) -> None:
+        """Lets a subscriber's next search start at the node that `heartbeats` chooses, if any."""
+        self._view.adopt_members()
+        near, servers = self._view.near_node, self._servers.usable
+        if server := heartbeat.choose_node([near] if near in servers and near else servers, now):
+            self._view.follows_leader = False
+            self._servers.prefer(server)
 
     def move_to(self, server: str, now: int) -> Unanswered:
         """Closes all connections, and starts the next search at this node."""

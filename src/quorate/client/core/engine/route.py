@@ -14,6 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from quorate.client.core.engine.cluster_pin import ClusterPin
+from quorate.client.core.engine.heartbeats import SharedHeartbeats
 from quorate.client.core.engine.interface import Arguments
 from quorate.client.core.engine.nearest import NearestNode
 from quorate.client.core.outages import OutageWatch
@@ -107,6 +108,9 @@ class KnownCluster:
         """The leader that a core has waited for in vain, until any core reaches a leader."""
         self.last_silent = ("", 0)
         """The last silent node that a hedged connection has replaced, and when."""
+        self.timed_out_at: dict[str, int] = {}
+        """When an attempt to connect to a node last timed out, until a core chooses that node."""
+        self.heartbeats = SharedHeartbeats()
         self.identity: ClusterIdentity | None = None
         """The cluster that was used last; None before a node has served."""
         self.found_at: tuple[str, ...] = ()
@@ -150,9 +154,10 @@ class KnownCluster:
         return requests
 
     def enter_process(self, process: int) -> None:
-        """Forgets all sessions after a fork. They belong to the parent, even the borrowed ones."""
+        """Forgets all sessions and subscribers after a fork, because they belong to the parent."""
         if process != self._process:
             self._idle = {}  # first, because another thread may check `_process` at any time
+            self.heartbeats.clear()
             self._process, self._closes_from = process, 0
 
 

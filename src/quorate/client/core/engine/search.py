@@ -299,6 +299,7 @@ class NodeSearch:
             if attempt.state is _Waiting.STANDBY:
                 chosen = self._choose_standby(attempt)
             else:
+                self._route.cluster.timed_out_at[attempt.server] = now
                 reason = "no answer to the attempt to connect"
                 chosen = self._fail(attempt, reason, None, now) or chosen
         return chosen

@@ -71,6 +71,11 @@ class ServerChoice:
         """All known addresses: the members, followed by the seeds."""
         return joined(self.members.addresses, self.seeds)
 
+    @property
+    def usable(self) -> list[str]:
+        """The members, or else the seeds, without the nodes to `avoid`."""
+        return [each for each in self.members.addresses or self.seeds if each not in self._avoided]
+
     # ------------------------------------------------------------------ answers of nodes
 
     def forget_cluster(self) -> None:
@@ -148,6 +153,10 @@ class ServerChoice:
         """Makes `server` the next node to try, unless another node is already preferred."""
         if server not in self._avoided:
             self._preferred = self._preferred or (server, Purpose.ROUND_ROBIN)
+
+    def prefer(self, server: str) -> None:
+        """Makes `server` the next node to try."""
+        self._preferred = server, Purpose.ROUND_ROBIN
 
     def avoid(self, server: str) -> bool:
         """Puts a node behind all others, even if it leads; returns whether it was there already."""

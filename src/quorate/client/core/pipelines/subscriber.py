@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 from quorate.client.core.engine.connections import Unanswered
+from quorate.client.core.engine.heartbeats import HEARTBEAT_US, Heartbeat
 from quorate.client.core.engine.interface import ClerkReady
 from quorate.client.core.engine.route import Route
 from quorate.client.core.engine.routed import RoutedCore
@@ -22,6 +23,7 @@ from quorate.client.core.pipelines.subscriptions import (
     OwnCommand,
     Subscriptions,
     is_message,
+    is_renewal,
     without_position,
 )
 from quorate.protocol.replies import ErrorReply
@@ -95,7 +97,7 @@ class SubscriberCore(RoutedCore):
         self._resume_at = 0
         self._checked_failures = 0
         self._is_closed = False
-        self._subscriptions = Subscriptions(self._connections)
+        self._subscriptions = Subscriptions(self._connections, route.cluster.heartbeats, rng)
         self._unsent: deque[SubscriberRequest] = deque()
         self._sent: deque[SubscriberRequest] = deque()
         self._gap: MessageGap | None = None  # reported when all names are subscribed again
@@ -107,11 +109,18 @@ class SubscriberCore(RoutedCore):
         self._now, self._resume_at = now, 0
         if not self._has_work:  # time without subscriptions does not count as an outage
             self._progress_at = now
+            if self._number is None:
+                self._connections.spread(self.heartbeat, now)
         self._unsent.append(request)
 
     def close(self, now: int) -> None:
         self._is_closed = True
+        self._subscriptions.close()
         self.disconnected(now)
+
+    @property
+    def heartbeat(self) -> Heartbeat:
+        return self._subscriptions.heartbeat
 
     @property
     def is_receiving(self) -> bool:
@@ -147,6 +156,10 @@ class SubscriberCore(RoutedCore):
         elif self._subscriptions.is_refusal(value):
             self._subscriptions.note_refusal(connection, value, now)
             self._prepare_next_link(value)
+        elif is_renewal(value):
+            self._progress_at = now
+            self._subscriptions.note_renewal(value)
+            connections.progressed(connection, now)
         elif is_message(value) or not self._sent:
             self._progress_at = now
             if is_message(value):
@@ -169,6 +182,8 @@ class SubscriberCore(RoutedCore):
         if self._generation != self._pin.generation:
             self._generation = self._pin.generation
             connections.end_predecessor_links(self._now)
+        if self.heartbeat.has_node_failed:
+            connections.leave_silent_node(self._now)
         self._lost(connections.advance(self._now, has_work=self._has_work))
         if connections.failures != self._checked_failures:
             self._checked_failures = connections.failures
@@ -186,7 +201,7 @@ class SubscriberCore(RoutedCore):
     @property
     def _ping_at(self) -> int | None:
         is_quiet = self._number is not None and not self._sent and self._is_subscribed
-        return self._subscriptions.heartbeat_at if is_quiet else None
+        return self.heartbeat.due_at if is_quiet else None
 
     def _check_outage(self) -> None:
         error = self._connections.take_denial(self._now)
@@ -209,7 +224,7 @@ class SubscriberCore(RoutedCore):
         while self._unsent and not subscriptions.is_moving:
             requests.append(self._unsent.popleft())
         if not requests and (ping_at := self._ping_at) is not None and self._now >= ping_at:
-            requests.append(SubscriberRequest(subscriptions.heartbeat()))
+            requests.append(SubscriberRequest(subscriptions.take_heartbeat(self._now)))
         self._sent += requests
         for request in requests:
             self._connections.send_alone(request, tuple(request.command), self._now)
@@ -219,8 +234,10 @@ class SubscriberCore(RoutedCore):
         return self._subscriptions.is_subscribed
 
     def _prepare_next_link(self, cause: object) -> None:
+        if self.is_receiving and self._is_subscribed:  # a rest is no outage
+            self._progress_at = max(self._progress_at, self._now - 2 * HEARTBEAT_US)
         self._number = None
-        self._subscriptions.leave_node()
+        self._subscriptions.leave_node(self._now)
         self._unsent.extendleft(each for each in reversed(self._sent) if not each.is_own)
         self._sent.clear()
         self._unread_bytes -= sum(map(_size, self._held))

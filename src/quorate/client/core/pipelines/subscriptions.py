@@ -7,21 +7,23 @@ next node gets both and the confirmed subscriptions, and sends the messages that
 
 If no node has those messages any more, there is a *gap*. The subscriptions then start afresh.
 
-A frozen or partitioned node is silent, just like a node that has no messages. A heartbeat tells
-them apart, because a node answers it only while it is in contact with a majority.
+`QUORATE.POSITION` is also the heartbeat, because a node answers it only while it is in contact with
+a majority. Most subscribers rarely send one (see `heartbeats`). After `QUORATE.SUBSCRIBER`, a node
+itself sends a *renewal* of the position before that gets too old. That command also gives the
+subscriber a name, by which the cluster counts it once while it moves.
 """
 
-from typing import Any
+import random
+from typing import Any, Final
 
 from quorate.client.core.engine.connections import ServerConnections
+from quorate.client.core.engine.heartbeats import Heartbeat, SharedHeartbeats
 from quorate.client.core.errors import Meaning, is_busy, meaning_of
 from quorate.client.core.pipelines.replies import RawReply, value_of
 from quorate.client.core.pipelines.requests import Words
 from quorate.protocol.replies import ErrorReply
 from quorate.protocol.sentinel import EVENT_CHANNELS
 
-HEARTBEAT_US = 1_000_000
-"""How often the position is renewed. Nodes keep only recent messages, so traffic is no excuse."""
 PROMPT_US = 250_000
 """A heartbeat that takes longer may bring a position that other nodes are about to forget."""
 MAX_NAMES_PER_REQUEST = 512
@@ -30,9 +32,10 @@ SUBSCRIPTION_COMMANDS = frozenset(
     {*SUBSCRIBE_COMMANDS, b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"SUNSUBSCRIBE"}
 )
 
-_FOLLOW = b"QUORATE.FOLLOW"
-_POSITION = b"QUORATE.POSITION"
-_MESSAGES = (b"message", b"pmessage", b"smessage")
+_FOLLOW: Final = b"QUORATE.FOLLOW"
+_POSITION: Final = b"QUORATE.POSITION"
+_SUBSCRIBER: Final = b"QUORATE.SUBSCRIBER"
+_MESSAGES: Final = (b"message", b"pmessage", b"smessage")
 
 
 class OwnCommand(list[bytes]):
@@ -50,11 +53,12 @@ class Subscriptions:
     position, and `names` has not changed since.
     """
 
-    def __init__(self, connections: ServerConnections) -> None:
+    def __init__(
+        self, connections: ServerConnections, heartbeats: SharedHeartbeats, rng: random.Random
+    ) -> None:
         self.names: dict[bytes, dict[bytes, None]] = {kind: {} for kind in SUBSCRIBE_COMMANDS}
         """The confirmed names, by the command that subscribes to them; read-only."""
-        self.heartbeat_at = 0
-        """When to send a `heartbeat`, if no reply is due; read-only."""
+        self.heartbeat = Heartbeat(heartbeats)
         self.is_up_to_date = False
         """Whether the last reply brought a recent position, so that a move is safe; read-only."""
         self._connections = connections
@@ -62,12 +66,18 @@ class Subscriptions:
         self._count = 0
         self._change: Words = []  # the command of the last confirmation
         self._confirmed = 0  # how many of its names are confirmed, while others are not
-        self._unsent = [OwnCommand([_FOLLOW])]
+        self._name = rng.randbytes(12).hex().encode()
+        self._serial = 0  # grows with each connection, so that the cluster knows the latest
+        self._is_renewed = False  # whether the node has accepted `_SUBSCRIBER`
+        self._unsent = [OwnCommand([_FOLLOW]), OwnCommand([_SUBSCRIBER, self._name, b"0"])]
         self._moving_commands = 0  # the unanswered commands that restore `names` on a node
 
     @property
     def is_subscribed(self) -> bool:
-        return any(self.names.values())
+        for names in self.names.values():  # noqa: SIM110 - a generator would be slower
+            if names:
+                return True
+        return False
 
     @property
     def is_moving(self) -> bool:
@@ -83,8 +93,21 @@ class Subscriptions:
         commands, self._unsent = self._unsent, []
         return commands
 
-    def heartbeat(self) -> OwnCommand:
+    def take_heartbeat(self, now: int) -> OwnCommand:
+        self.heartbeat.note_sent(now)
         return OwnCommand([_POSITION])
+
+    @property
+    def farewell(self) -> Words:
+        """The command, for any node, that ends the subscriber's count; empty if it has none."""
+        return [b"QUORATE.UNFOLLOW", self._name] if self.is_subscribed else []
+
+    def close(self) -> None:
+        """Call this before closing the last connection, which gets the farewell if it works."""
+        self.heartbeat.stop()
+        self.heartbeat.wake = None
+        if self._is_renewed and self.farewell:
+            self._connections.send_last([tuple(self.farewell)])
 
     # ------------------------------------------------------------------ what a node sends
 
@@ -92,10 +115,15 @@ class Subscriptions:
         """Counts a message, unless it is a Sentinel event or an invalidation, which are local."""
         self._count += isinstance(message[-1], bytes) and message[-2] not in EVENT_CHANNELS
 
+    def note_renewal(self, renewal: list[Any]) -> None:
+        self._note_position(renewal[1])
+
     def note_reply(self, command: Words, value: Any, now: int) -> bool:
         """Handles a reply to the oldest unanswered command. Returns whether it is the last."""
         name, position, self.is_up_to_date = command[0], None, False
-        if isinstance(value, ErrorReply):
+        if name == _SUBSCRIBER:
+            self._is_renewed = not isinstance(value, ErrorReply)
+        elif isinstance(value, ErrorReply):
             self._note_rejection(command)
         elif name == _POSITION:
             position = value[1]
@@ -110,11 +138,15 @@ class Subscriptions:
                 return False
         self._moving_commands -= self.is_moving
         self._note_position(position)
-        if not self.is_moving and name != _FOLLOW:  # which a node accepts without a majority
-            self._connections.node_answered(now)
-            self.is_up_to_date = position is not None and now < self.heartbeat_at + PROMPT_US
-            if name != b"PING":
-                self.heartbeat_at = now + HEARTBEAT_US
+        if self.is_moving or name in {_FOLLOW, _SUBSCRIBER}:  # these need no majority
+            return True
+        self._connections.node_answered(now)
+        self.is_up_to_date = position is not None and now < self.heartbeat.due_at + PROMPT_US
+        if not self.is_subscribed:
+            self.heartbeat.stop()
+        elif name != b"PING":
+            server = self._connections.current_server or ""
+            self.heartbeat.note_answer(server, now, may_rest=self._is_renewed)
         return True
 
     def _note_position(self, position: bytes | None) -> None:
@@ -146,31 +178,36 @@ class Subscriptions:
 
     def is_refusal(self, value: object) -> bool:
         """Whether a reply says that this node cannot serve or resume the subscriptions."""
-        is_resuming = self.is_moving and not self.has_gap
-        return isinstance(value, ErrorReply) and (is_resuming or is_outage(value))
+        if not isinstance(value, ErrorReply) or _SUBSCRIBER.decode() in value.text:
+            return False  # a node of release 0.8.0 does not know that command
+        return (self.is_moving and not self.has_gap) or is_outage(value)
 
     def note_refusal(self, connection: int, error: ErrorReply, now: int) -> None:
         """Fails the connection. Gives the position up once no node can resume from it."""
         self._connections.request_refused(connection, error, now)
         if error.code == "GAP" or not is_outage(error):
-            had_all_turns = self._connections.avoid_node(connection)
+            had_all_turns = self._connections.avoid_node(connection, now)
             self._position = None if had_all_turns else self._position
 
-    def leave_node(self) -> None:
+    def leave_node(self, now: int) -> None:
         """Prepares the commands for the next node.
 
         A partly confirmed command loses its confirmed names, so that the owner can send it again.
         """
         del self._change[1 : 1 + self._confirmed]
-        self._confirmed = 0
+        self._confirmed, self._serial, self._is_renewed = 0, self._serial + 1, False
+        self.heartbeat.note_failure(now)
         commands: list[Words] = []
         for kind, subscribed in self.names.items():
             names, size = list(subscribed), MAX_NAMES_PER_REQUEST
             commands += [[kind, *names[at : at + size]] for at in range(0, len(names), size)]
+        if commands:
+            self._connections.spread(self.heartbeat, now)
         if commands and self._position is not None:
             commands = [[_FOLLOW, self._position, b"%d" % self._count], *commands, [_POSITION]]
         else:
             self._position, commands = None, [[_FOLLOW], *commands]
+        commands.insert(1, [_SUBSCRIBER, self._name, b"%d" % self._serial])
         self._unsent = [OwnCommand(each) for each in commands]
         self._moving_commands = len(commands) if self.is_subscribed else 0
 
@@ -188,6 +225,10 @@ def without_position(reply: Any) -> Any:
 
 def is_message(value: object) -> bool:
     return isinstance(value, list) and len(value) > 2 and value[0] in _MESSAGES
+
+
+def is_renewal(value: object) -> bool:
+    return isinstance(value, list) and len(value) == 2 and value[0] == b"renewal"
 
 
 def is_outage(reply: object) -> bool:

@@ -5,8 +5,8 @@ replicated, all nodes compute the same receiver count for a message. The message
 state machine as an event.
 
 A *topic* is a channel, a pattern or a shard channel, encoded as one byte for the kind followed by
-the name. Only a node itself knows which of its connections are subscribed. Scripts and transactions
-never change the table, so it needs no rollback.
+the name. Only a node itself knows which of its connections are subscribed, except for the
+`named_subscribers`. Scripts and transactions never change the table, so it needs no rollback.
 """
 
 import re
@@ -23,6 +23,9 @@ from quorate.slices import PART_ITEMS, pause_point
 CHANNEL: Final = b"c"
 PATTERN: Final = b"p"
 SHARD_CHANNEL: Final = b"s"
+
+NAMED: Final = 0
+"""Stands in for a node id. Its rows count the named subscribers, wherever they are."""
 
 KEPT_MESSAGE_BYTES: Final = 32 * 1024 * 1024
 """The most that a node keeps of the latest messages, for subscribers that resume."""
@@ -169,10 +172,12 @@ class SubscriberCounts:
                 found.append((length, patterns))
         return found
 
-    def _account(self, topic: bytes, old: int, new: int) -> None:
-        growth = row_bytes(topic, new) - row_bytes(topic, old)
+    def add_size(self, growth: int) -> None:
         self.size += growth
         self._ledger.size += growth
+
+    def _account(self, topic: bytes, old: int, new: int) -> None:
+        self.add_size(row_bytes(topic, new) - row_bytes(topic, old))
         before = self.totals.get(topic, 0)
         total = before + new - old
         if total:

@@ -11,6 +11,7 @@ channels, and would take its password to whichever server the message names.
 
 from collections.abc import Sequence
 from functools import partial
+from itertools import batched
 from typing import Final
 
 from quorate.kv.data.events.records import (
@@ -20,6 +21,7 @@ from quorate.kv.data.events.records import (
     Published,
     SubscribersCounted,
 )
+from quorate.kv.data.events.subscribers import NAMED
 from quorate.kv.errors import RefusedError
 from quorate.node.admission.condition import Condition
 from quorate.node.calls.replies import READ_UNAVAILABLE
@@ -35,6 +37,7 @@ from quorate.node.features.pubsub.delivery import (
     requested_changes,
 )
 from quorate.node.features.pubsub.history import History
+from quorate.node.features.pubsub.renewals import RenewalSchedule
 from quorate.node.features.pubsub.replay import Replayer
 from quorate.node.features.pubsub.subscriber_counts import AbsentNodes, CountWriter
 from quorate.node.features.sentinel.master import SentinelMaster
@@ -44,6 +47,7 @@ from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import Overview
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since
+from quorate.protocol.replies import Reply
 from quorate.protocol.sentinel import EVENT_CHANNELS
 from quorate.raft.configuration import NodeId
 from quorate.wire.resp_reply import encode_error, encode_push
@@ -66,6 +70,7 @@ GAP: Final = encode_error("GAP", "this node does not have all messages since tha
 _REPLAY_FRACTION: Final = 16
 """A replay fills only this fraction of a subscriber's buffer."""
 _LEADER_CHECK_PERIOD_US: Final = 100_000
+_RENEWALS_PER_ACTION: Final = 100
 
 
 class Broker(NodePart):
@@ -91,6 +96,7 @@ class Broker(NodePart):
         self._delivery = MessageDelivery(self._meter.subscriptions, self._history)
         buffer_bytes = self._limits.connection_push_bytes // _REPLAY_FRACTION
         self._replayer = Replayer(self._history, buffer_bytes, self._queue_position)
+        self._renewals = RenewalSchedule(self._history, self._limits.kept_message_bytes)
         election_timeout_us = parts.settings.raft.election_timeout_us
         self._absent = AbsentNodes(raft, self._in_flight.node_writes, election_timeout_us)
         self._counts = CountWriter(
@@ -160,6 +166,22 @@ class Broker(NodePart):
             subscriber.is_resuming = True
             subscriber.position = position if identity == self._identity else -1
 
+    def name(self, connection: Connection, name: bytes, serial: int, *, level: int) -> None:
+        """Turns on renewals, and counting by name if the cluster's level allows it."""
+        subscriber = self._subscribers.get(connection.id)
+        if subscriber is None or not subscriber.is_following or subscriber.topics:
+            raise RefusedError("the name must follow QUORATE.FOLLOW, before all subscriptions")
+        subscriber.name, subscriber.serial = name, serial
+        subscriber.is_counted_by_name = level >= Since.NAMED_SUBSCRIBERS
+
+    def unfollow(self, connection: Connection, name: bytes, *, level: int) -> None:
+        """Ends the count of a named subscriber, whichever node it has used."""
+        if (subscriber := self._subscribers.get(connection.id)) is not None:
+            subscriber.has_said_farewell |= subscriber.name == name
+        if level >= Since.NAMED_SUBSCRIBERS:
+            self._counts.add_farewell(name)
+            self.wake()
+
     def request_position(self, connection: Connection, now: int) -> None:
         """Reports a position after all earlier messages, including those that were missed."""
         subscriber = self._subscriber_of(connection)
@@ -191,15 +213,32 @@ class Broker(NodePart):
 
     @property
     def _position(self) -> bytes:
-        """The running action's position. It names the cluster, as a restore repeats indexes."""
-        return b"%b:%a" % (self._identity, self._delivery.position)  # mypyc's %d leaks from 2**62
+        """The running action's position."""
+        return self._encode_position(self._delivery.position)
 
-    def forget(self, connection: Connection, _now: int) -> None:
+    def _encode_position(self, position: int) -> bytes:
+        """Adds the cluster's identity, because a restore repeats indexes."""
+        return b"%b:%a" % (self._identity, position)  # mypyc's %d leaks from 2**62
+
+    def _renew(self, subscribers: list[Subscriber], position: int, _now: int) -> int:
+        renewal: list[Reply] = [b"renewal", self._encode_position(position)]
+        pushes = {2: encode_push(renewal, 2), 3: encode_push(renewal, 3)}
+        for each in subscribers:
+            if each.name and each.topics and not (each.has_ended or each.is_resuming):
+                each.connection.push(pushes[each.connection.state.protocol])
+        return len(subscribers)
+
+    def _queue_renewals(self) -> None:
+        named = [each for each in self._subscribers.values() if each.name]
+        for part in batched(named, _RENEWALS_PER_ACTION, strict=False):
+            self._delivery.add_action(partial(self._renew, [*part], self._history.position))
+
+    def forget(self, connection: Connection, now: int) -> None:
         """Ends a connection's subscriptions now. The replicated counts are updated later."""
         subscriber = self._subscribers.pop(connection.id, None)
         if subscriber is not None:
             subscriber.has_ended = True
-            self._counts.add(final_changes(subscriber))
+            self._counts.add_final(subscriber, final_changes(subscriber), now)
 
     def _begin_wait(self, subscriber: Subscriber, error: bytes, now: int) -> None:
         deadline = now + self._limits.command_timeout_us
@@ -294,7 +333,7 @@ class Broker(NodePart):
             self._counts.counted(event, now)
         else:
             self._absent.counted(event)
-            if event.has_dropped:
+            if event.has_dropped and event.node != NAMED:
                 for message in self._sentinel.announce_loss(NodeId(event.node), now):
                     self._delivery.add_message(message)
         if event.exceeded_bytes:
@@ -327,7 +366,7 @@ class Broker(NodePart):
     def deadline(self, now: int) -> int | None:
         if self._delivery.has_work or self._counts.has_work:
             return now
-        return self._replayer.due_at if self._replayer.waiting else None
+        return self._replayer.due_at if self._replayer.waiting else self._counts.lingers_until
 
     def has_work(self, _turn: Turn) -> bool:
         return self._counts.has_changes
@@ -351,6 +390,9 @@ class Broker(NodePart):
                 self._delivery.add_message(message)
         if self._users.users is not self._reviewed_users:
             self._review_permissions(now)
+        if self._renewals.take_due(self._replica.raft.snapshot.index, now):
+            self._queue_renewals()
+        self._counts.end_lingering(now)
         if self._replayer.waiting and not self._pushes.has_overflowed:
             self._replayer.advance(now)
         if self._delivery.has_work and not self._pushes.has_overflowed:
@@ -378,6 +420,10 @@ class Broker(NodePart):
         )
 
     def _stop_serving(self, reason: str, now: int) -> None:
+        if self._delivery.has_work and not self._pushes.has_overflowed:
+            self._delivery.advance(now)
+        if not self._delivery.has_work:
+            self._renew([*self._subscribers.values()], self._history.position, now)
         self._close_all(f"this node is {reason}", now)
         for subscriber in [each for each in self._subscribers.values() if each.unconfirmed]:
             self._close(subscriber, now, NOT_CONFIRMED)

@@ -37,6 +37,7 @@ SUBSCRIPTIONS = NodeFamily(
 RESUMING = NodeFamily("quorate", Trait.NO_RULE, Trait.NOT_IN_TRANSACTION)
 
 _NO_REPLY: Final = Immediate(b"")
+_MAX_NAME_BYTES: Final = 64
 _match_position: Final = re.compile(rb"(\w{0,64}):(\d{1,30})").fullmatch
 
 
@@ -112,6 +113,36 @@ def follow(context: NodeContext) -> Reply:
         raise RefusedError("wrong number of arguments for 'quorate.follow' command")
     context.part(Broker).follow(context.connection, start)
     return OK
+
+
+@RESUMING.command(
+    "QUORATE.SUBSCRIBER name serial",
+    "noscript loading stale",
+    "Names a subscriber that moves between nodes, and lets the node renew its position.",
+    level=Since.MESSAGES,
+)
+def name_subscriber(context: NodeContext, name: bytes, serial: bytes) -> Reply:
+    number = parse_number(serial, "the serial", least=0)
+    context.part(Broker).name(context.connection, _checked(name), number, level=context.level)
+    return OK
+
+
+@RESUMING.command(
+    "QUORATE.UNFOLLOW name",
+    "noscript loading stale",
+    "Stops counting a named subscriber that has closed its connection, or is about to.",
+    Trait.WHILE_SUBSCRIBED,
+    level=Since.MESSAGES,
+)
+def unfollow(context: NodeContext, name: bytes) -> Reply:
+    context.part(Broker).unfollow(context.connection, _checked(name), level=context.level)
+    return OK
+
+
+def _checked(name: bytes) -> bytes:
+    if not 0 < len(name) <= _MAX_NAME_BYTES:
+        raise RefusedError(f"a subscriber's name must have 1 to {_MAX_NAME_BYTES} bytes")
+    return name
 
 
 @RESUMING.command(

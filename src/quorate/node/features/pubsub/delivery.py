@@ -47,6 +47,12 @@ class Subscriber:
         """Whether delivery has stopped. `topics` remains until the new counts are replicated."""
         self.is_following = False
         """Whether its confirmations carry positions."""
+        self.name = b""
+        """Empty unless it has sent `QUORATE.SUBSCRIBER`, after which it gets renewals."""
+        self.serial = 0
+        self.is_counted_by_name = False
+        """Whether the table counts it among the `named_subscribers`, not in this node's rows."""
+        self.has_said_farewell = False
         self.is_resuming = False
         """Whether it gets messages only from the `Replayer`, which uses the next two attributes."""
         self.position = 0
@@ -168,6 +174,7 @@ class MessageDelivery:
         # The live subscribers of topics that still list ended ones. An ended subscriber is removed
         # only after the messages that are already queued.
         self._remaining: dict[bytes, dict[Subscriber, None]] = {}
+        self._named: dict[bytes, int] = {}  # how many of a topic's subscribers are counted by name
         self._queue: deque[Published | Action] = deque()
         self._action_positions: deque[int] = deque()
         self._distribution: Iterator[int] | None = None
@@ -188,6 +195,7 @@ class MessageDelivery:
             self._figures.topics[topic[:1]] += 1
         self._figures.clients += not subscriber.topics
         self.subscribers[topic][subscriber] = None
+        self._named[topic] = self._named.get(topic, 0) + subscriber.is_counted_by_name
         subscriber.add(topic)
         self._remaining.pop(topic, None)
 
@@ -198,15 +206,17 @@ class MessageDelivery:
         self._remaining.pop(topic, None)
         del self.subscribers[topic][subscriber]
         self._figures.clients -= not subscriber.topics
+        self._named[topic] -= subscriber.is_counted_by_name
         if not self.subscribers[topic]:
-            del self.subscribers[topic]
+            del self.subscribers[topic], self._named[topic]
             self._figures.topics[topic[:1]] -= 1
 
     def has_joined(self, subscriber: Subscriber, topic: bytes) -> bool:
         return subscriber in self.subscribers.get(topic, _NO_SUBSCRIBERS)
 
     def count(self, topic: bytes) -> int:
-        return len(self.subscribers.get(topic, _NO_SUBSCRIBERS))
+        """Returns how many subscribers belong in this node's row."""
+        return len(self.subscribers.get(topic, _NO_SUBSCRIBERS)) - self._named.get(topic, 0)
 
     def add_message(self, message: Published) -> None:
         """Queues a message, unless no subscriber of this node can get it."""
@@ -222,6 +232,7 @@ class MessageDelivery:
     def clear(self) -> None:
         """Forgets all subscribers, messages and actions."""
         self.subscribers.clear()
+        self._named.clear()
         self._remaining.clear()
         self._figures.clear()
         self._queue.clear()

@@ -30,6 +30,8 @@ class History:
     def __init__(self, max_bytes: int) -> None:
         self.position = 0
         """The position up to which the node has taken the machine's events; read-only."""
+        self.added_bytes = 0
+        """The size of all messages that were ever added; read-only."""
         self._complete_after = 0
         self._messages: deque[KeptMessage] = deque()
         self._room = max_bytes
@@ -37,7 +39,9 @@ class History:
     def add(self, event: Published) -> None:
         channel, message, self.position = event.channel, event.message, event.position
         self._messages.append((self.position, event.kind, channel, message))
-        self._room -= _MESSAGE_BYTES + len(channel) + len(message)
+        size = _MESSAGE_BYTES + len(channel) + len(message)
+        self._room -= size
+        self.added_bytes += size
         while self._room < 0:
             position, _, channel, message = self._messages.popleft()
             self._room += _MESSAGE_BYTES + len(channel) + len(message)

@@ -19,17 +19,30 @@ The leader drops the rows of nodes that are unresponsive or have left the cluste
 subscribers would be counted forever. A node that is merely slow eventually applies that entry, and
 then closes its subscribers.
 
+Subscribers that move between nodes are counted by name instead (see `named_subscribers`). If the
+connection of such a subscriber ends without a farewell, it may be on its way to another node, so it
+*lingers*. If it was waiting for an answer, it has probably given this node up, and gets the time of
+a move. Otherwise its process has probably ended, and it lingers only briefly.
+
 Replicating the counts makes the results of `PUBLISH` and `PUBSUB` exact, even in scripts.
 """
 
+import itertools
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
+from heapq import heappop, heappush
 from typing import Final
 
 from quorate.kv.data.events.records import SubscribersCounted
+from quorate.kv.data.events.subscribers import NAMED
 from quorate.kv.formats.entries import encode_request
-from quorate.kv.formats.subscriptions import CountSubscribers, DropSubscribers
+from quorate.kv.formats.subscriptions import (
+    CountNamedSubscribers,
+    CountSubscribers,
+    DropSubscribers,
+    NamedChange,
+)
 from quorate.node.connections.connection import ReplySlot
 from quorate.node.connections.stages import Stage
 from quorate.node.features.pubsub.delivery import (
@@ -47,11 +60,16 @@ from quorate.raft.server_state import ServerState
 MAX_BATCH_CHANGES: Final = 1_000
 MAX_BATCH_BYTES: Final = 256 * 1024
 MAX_BATCHES: Final = 32
+MAX_FAREWELLS: Final = 100_000
+"""Beyond this, the oldest are ignored. Those subscribers count until their moves time out."""
+LINGER_US: Final = 1_000_000
 
 OnChange = Callable[[SubscriptionChange, bool, int], None]
 """Called with an applied change, whether the table rejected it, and the current time."""
 
 SILENT_ELECTION_TIMEOUTS: Final = 2
+MOVE_TIMEOUT_US: Final = 15_000_000
+"""Subscriptions that are moving end when none of a failed node's have arrived for this long."""
 _CHECK_PERIOD_US: Final = 100_000
 
 
@@ -97,6 +115,9 @@ class CountWriter:
         self._on_change = on_change
         self._on_loss = on_loss
         self._waiting: deque[Iterator[SubscriptionChange]] = deque()
+        self._lingering: list[tuple[int, int, Iterator[SubscriptionChange]]] = []  # a heap
+        self._serials = itertools.count()  # break ties in that heap
+        self._farewells: deque[bytes] = deque(maxlen=MAX_FAREWELLS)
         self._in_log: deque[_Batch] = deque()  # the first one has a write
         self._in_queue: deque[_Batch] = deque()
         # The state once these batches are applied, each value with the last batch to change it.
@@ -111,7 +132,7 @@ class CountWriter:
 
     @property
     def has_changes(self) -> bool:
-        return bool(self._waiting) or self.are_stale or self._has_timed_out
+        return bool(self._waiting or self._farewells) or self.are_stale or self._has_timed_out
 
     @property
     def has_work(self) -> bool:
@@ -121,6 +142,29 @@ class CountWriter:
     def add(self, changes: Iterator[SubscriptionChange]) -> None:
         """Queues changes. The first is taken only when all earlier ones are in a batch."""
         self._waiting.append(changes)
+
+    def add_final(
+        self, subscriber: Subscriber, changes: Iterator[SubscriptionChange], now: int
+    ) -> None:
+        """Queues the changes of a subscriber that has ended."""
+        if subscriber.is_counted_by_name and not subscriber.has_said_farewell:
+            is_moving = subscriber.unconfirmed and (subscriber.topics or subscriber.serial)
+            until = now + (MOVE_TIMEOUT_US if is_moving else LINGER_US)
+            heappush(self._lingering, (until, next(self._serials), changes))
+        else:
+            self.add(changes)
+
+    def add_farewell(self, name: bytes) -> None:
+        self._farewells.append(name)
+
+    @property
+    def lingers_until(self) -> int | None:
+        """When to call `end_lingering`."""
+        return self._lingering[0][0] if self._lingering else None
+
+    def end_lingering(self, now: int) -> None:
+        while self._lingering and self._lingering[0][0] <= now:
+            self.add(heappop(self._lingering)[2])
 
     def advance(self, now: int, *, can_submit: bool) -> None:
         """Begins the next batch. If `can_submit`, the clients' writes are submitted next."""
@@ -188,17 +232,20 @@ class CountWriter:
         return changes
 
     def _begin(self, batch: _Batch, now: int) -> None:
-        counts = self._count_changes(batch)
-        if counts or self.are_stale:
+        counts, named = self._count_changes(batch)
+        farewells = self._farewells
+        gone = [farewells.popleft() for _ in range(min(len(farewells), MAX_BATCH_CHANGES))]
+        if counts or named or gone or self.are_stale:
             self._last_number += 1
             token = b"%b/%d" % (self._process, self._last_number)
             replaces = self.are_stale or not (self._delivery.subscribers or self.has_batch)
-            batch.write, self.are_stale = (
-                CountSubscribers(self._node, token, replaces, counts),
-                False,
+            batch.write = (
+                CountNamedSubscribers(self._node, token, replaces, counts, named, gone)
+                if named or gone
+                else CountSubscribers(self._node, token, replaces, counts)
             )
-            write = encode_request(batch.write)
-            if counts:
+            write, self.are_stale = encode_request(batch.write), False
+            if counts or named or gone:
                 batch.slot = self._in_flight.add_first(write, now)
             else:  # must be retried after any timeout or rejection
                 self._in_flight.node_writes.add(write, partial(self._cleared, batch), now)
@@ -207,19 +254,24 @@ class CountWriter:
         else:
             self._queue(batch)
 
-    def _count_changes(self, batch: _Batch) -> dict[bytes, int]:
-        """Returns the new subscriber count of each topic that a batch changes."""
+    def _count_changes(self, batch: _Batch) -> tuple[dict[bytes, int], list[NamedChange]]:
+        """Returns the new count of each row that a batch changes, and its changes by name."""
         delivery = self._delivery
         counts: dict[bytes, int] = {}
+        named: list[NamedChange] = []
         for change in batch.changes:
             topic, key = change.topic, (change.subscriber, change.topic)
             has_joined = self._joined[key][0] if key in self._joined else delivery.has_joined(*key)
-            if change.joins != has_joined:
+            if change.joins == has_joined:
+                continue
+            self._joined[key] = change.joins, batch
+            if (subscriber := change.subscriber).is_counted_by_name:
+                named.append(NamedChange(subscriber.name, subscriber.serial, topic, change.joins))
+            else:
                 count = self._counts[topic][0] if topic in self._counts else delivery.count(topic)
                 counts[topic] = count + (1 if change.joins else -1)
                 self._counts[topic] = counts[topic], batch
-                self._joined[key] = change.joins, batch
-        return counts
+        return counts, named
 
     def _cleared(self, batch: _Batch, reply: Reply, now: int) -> None:
         """Stops waiting for the event of a write whose outcome is unknown."""
@@ -237,9 +289,9 @@ class CountWriter:
             subscriber, topic = change.subscriber, change.topic
             is_refused = change.joins and topic in batch.refused and topic not in subscriber.topics
             if change.joins:
-                delivery.join(subscriber, topic)
                 if subscriber.has_ended:
-                    self.add(iter([leaving(subscriber, topic)]))
+                    self.add_final(subscriber, iter([leaving(subscriber, topic)]), now)
+                delivery.join(subscriber, topic)
             else:
                 delivery.leave(subscriber, topic)
             if topic in self._counts and self._counts[topic][1] is batch:
@@ -251,7 +303,7 @@ class CountWriter:
 
 
 class AbsentNodes:
-    """Lets the leader drop the rows of nodes that are unresponsive or have left.
+    """Lets the leader drop the rows of nodes that are unresponsive or have left, and end moves.
 
     It needs no deadline, because a leader's heartbeats cause regular turns.
     """
@@ -263,10 +315,13 @@ class AbsentNodes:
         self._writes = writes
         self._silent_us = SILENT_ELECTION_TIMEOUTS * election_timeout_us
         self._proposed: set[int] = set()
-        self._check_at = 0
+        self._checked_at = 0
+        self._moving_us = 0  # how long this node has led since `since[NAMED]` changed
 
     def counted(self, event: SubscribersCounted) -> None:
         """Notes a change of another node's rows."""
+        if event.node == NAMED:
+            self._moving_us = 0
         if event.since:
             self.since[event.node] = event.since
         else:
@@ -277,13 +332,20 @@ class AbsentNodes:
 
     def advance(self, now: int) -> None:
         raft = self._raft
-        if now < self._check_at or not raft.is_leader or raft.handles_large_entry:
+        if (
+            now < self._checked_at + _CHECK_PERIOD_US
+            or not raft.is_leader
+            or raft.handles_large_entry
+        ):
             return
-        self._check_at = now + _CHECK_PERIOD_US
+        self._moving_us += min(now - self._checked_at, self._silent_us)  # a pause does not count
+        self._checked_at = now
         followers = raft.followers
         for node, since in self.since.items():
             follower = followers.get(NodeId(node))
             is_absent = follower is None or follower.silent_us >= self._silent_us
+            if node == NAMED:
+                is_absent = self._moving_us >= MOVE_TIMEOUT_US
             if is_absent and node not in self._proposed:
                 self._proposed.add(node)
                 write = encode_request(DropSubscribers(node, since))

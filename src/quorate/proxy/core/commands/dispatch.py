@@ -294,6 +294,7 @@ _HANDLERS: dict[bytes, Callable[[ProxyClient, Words], Exchange[bytes]]] = {
     b"QUIT": _quit,
     b"QUORATE.FOLLOW": _follow,
     b"QUORATE.POSITION": _follow,
+    b"QUORATE.SUBSCRIBER": _follow,
     b"RESET": _reset,
     b"ROLE": pool_checks.role,
     b"SELECT": _select,

@@ -26,22 +26,24 @@ import re
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from quorate.client.core.engine.connections import Unanswered
+from quorate.client.core.engine.heartbeats import HEARTBEAT_US
 from quorate.client.core.engine.interface import ClerkReady, DriverCall
 from quorate.client.core.engine.route import Route
 from quorate.client.core.engine.routed import RoutedCore
 from quorate.client.core.errors import ClerkError, OutcomeUnknownError, is_busy, is_error
 from quorate.client.core.pipelines.errors import NoRouteError
 from quorate.client.core.pipelines.replies import RawReply
-from quorate.client.core.pipelines.requests import LinkRequest, Words
+from quorate.client.core.pipelines.requests import LinkRequest, Repeat, Words
 from quorate.client.core.pipelines.subscriptions import (
-    HEARTBEAT_US,
+    SUBSCRIBE_COMMANDS,
     SUBSCRIPTION_COMMANDS,
     OwnCommand,
     Subscriptions,
     is_message,
+    is_renewal,
     without_position,
 )
 from quorate.protocol.sentinel import SWITCH_CHANNEL
@@ -49,7 +51,8 @@ from quorate.proxy.core.links.shared import ProxyHost, ProxyLinks, ReplyMeter, r
 from quorate.wire.resp_reply import encode_bulk, encode_push
 
 ID_IN_HELLO = re.compile(rb"(?<=\r\nid\r\n:)\d+")
-INVALIDATION_HEADS = ([b"invalidate"], [b"message", b"__redis__:invalidate"])
+_INVALIDATIONS: Final = b"__redis__:invalidate"
+INVALIDATION_HEADS = ([b"invalidate"], [b"message", _INVALIDATIONS])
 """What precedes the keys of an invalidation, in RESP3 and in RESP2."""
 
 USUAL_PING_US = 50_000
@@ -96,7 +99,7 @@ class PinnedLink(RoutedCore):
         """Set if the link has ended because the nodes reject it."""
         self.id = 0
         """The node's id for the connection; 0 until the node has reported it."""
-        self.subscriptions = Subscriptions(self._connections)
+        self.subscriptions = Subscriptions(self._connections, route.cluster.heartbeats, rng)
         self.has_turn = False
         """Whether the `MoveQueue` lets the subscriptions look for a node."""
         self.is_monitor = False
@@ -145,6 +148,11 @@ class PinnedLink(RoutedCore):
         self._now, self._submitted_at, self._request = now, now, request
         self._connections.profile = request.profile  # for the next connection, if the link moves
         self._unsent += request.commands
+        first = request.commands[0]
+        # Caches are pinned to the node of their invalidations, which should get the writes too.
+        is_movable = first[0] in SUBSCRIBE_COMMANDS and _INVALIDATIONS not in first
+        if is_movable and self._number is None and not self.has_purpose:
+            self._connections.spread(self.subscriptions.heartbeat, now)
 
     def request_ping(self, now: int) -> int:
         """Requests a new `PING`, and returns the value `pongs` will have once it is answered."""
@@ -175,6 +183,7 @@ class PinnedLink(RoutedCore):
 
     def close(self, now: int) -> None:
         self.has_ended, self._request, self._between = True, None, []
+        self.subscriptions.close()
         self.disconnected(now)
 
     def received(self, connection: int, reply: RawReply, now: int) -> None:
@@ -234,7 +243,11 @@ class PinnedLink(RoutedCore):
         """Passes a push on. Returns the reply to the first command, if that is complete."""
         value, is_own = reply.value, self._awaits_own_command
         name, is_push = self._sent[0][0] if self._sent else b"", reply.data.startswith(b">")
-        if is_message(value) and (is_push or (self.protocol == 2 and self.is_subscribed) or is_own):
+        may_be_push = is_push or (self.protocol == 2 and self.is_subscribed) or is_own
+        if may_be_push and is_renewal(value):
+            self.subscriptions.note_renewal(value)
+            return None
+        if may_be_push and is_message(value):
             self.subscriptions.note_message(value)
             if value[-2] == SWITCH_CHANNEL:
                 return None
@@ -299,6 +312,10 @@ class PinnedLink(RoutedCore):
         connections = self._connections
         if not self._is_plain_subscriber:
             connections.stay()
+            if self.has_purpose:  # it sends its own `PING` commands
+                self.subscriptions.heartbeat.stop()
+        elif self.subscriptions.heartbeat.has_node_failed:
+            connections.leave_silent_node(self._now)
         self._lost(connections.advance(self._now, has_work=self._is_searching))
         if not self.has_ended:
             self.denial = connections.take_denial(self._now)
@@ -326,7 +343,7 @@ class PinnedLink(RoutedCore):
         commands, self._unsent = commands + self._unsent, []
         is_due = not commands and (due := self._ping_at) is not None and self._now >= due
         if is_due and self._is_plain_subscriber:
-            return [subscriptions.heartbeat()]
+            return [subscriptions.take_heartbeat(self._now)]
         if is_due or (self.pongs < self._wanted_pongs and not self._sent):
             repeated = [_RepeatedCaching(self._caching)] if self._caching else []
             return [_OWN_PING, *repeated, *commands]
@@ -337,7 +354,7 @@ class PinnedLink(RoutedCore):
         if self._number is None or self._sent:
             return None
         if self._is_plain_subscriber:
-            return self.subscriptions.heartbeat_at
+            return self.subscriptions.heartbeat.due_at
         awaits_pushes = self.is_tracking or self.is_subscribed or self.is_target
         return self._heard_at + HEARTBEAT_US if awaits_pushes else None
 
@@ -360,7 +377,7 @@ class PinnedLink(RoutedCore):
             self._leave_node()
 
     def _leave_node(self) -> None:
-        self.subscriptions.leave_node()
+        self.subscriptions.leave_node(self._now)
         restoring: list[Words] = []
         if self.is_plain_cache:
             self.unread.append(_EMPTY_THE_CACHE)
@@ -463,13 +480,17 @@ class Pin:
         """The option names from the client's `CLIENT TRACKING ON`, in upper case."""
         self.redirect: Redirect | None = None
         self._host = host
-        self._moves = links.moves
+        self._links = links
+        self._profile = route.profile
         self._owner = owner
         self._call: DriverCall | None = None
         self._timer_at: int | None = None  # one timer serves the deadlines of many requests
         self._meter = ReplyMeter(self._end_turn, 0)
         self._driver = host.drive(lambda: core, self._meter)
-        self.wake()
+        self._driver.awaits_pushes = True
+        self._has_said_farewell = False
+        self._is_queued = False  # whether the `MoveQueue` knows it
+        core.subscriptions.heartbeat.wake = self._queue
 
     @property
     def is_tracking(self) -> bool:
@@ -516,6 +537,7 @@ class Pin:
     def become_target(self) -> None:
         """Notes that another client redirects its invalidations to this link."""
         self.core.is_target = True
+        self.wake()
 
     def note_tracking(self, options: frozenset[bytes], redirect: Redirect | None) -> None:
         self.tracking_options, self.redirect = options, redirect
@@ -541,13 +563,28 @@ class Pin:
         else:
             self._watch_deadline()
 
+    def _queue(self) -> None:
+        self._is_queued = True
+        self._links.moves.update(self._start_move, is_moving=True)
+
     def _start_move(self) -> None:
         self.core.has_turn = True
         self.wake()
 
+    def _follow_moves(self) -> None:
+        if self.core.is_moving:
+            self._queue()
+        elif self._is_queued:
+            self._is_queued = self.core.has_turn = False
+            self._links.moves.update(self._start_move, is_moving=False)
+        if self.core.has_ended and not self._has_said_farewell:
+            self._has_said_farewell = True
+            if farewell := self.core.subscriptions.farewell:  # its own node may have failed
+                request = LinkRequest([farewell], Repeat.FREELY, self._profile)
+                self._links.send_until_answered(request, lambda _: None)
+
     def _end_turn(self) -> None:
-        self.core.has_turn &= self.core.is_moving
-        self._moves.update(self._start_move, is_moving=self.core.is_moving)
+        self._follow_moves()
         while self.core.unread and self.state is PinState.LIVE:
             if isinstance(item := self.core.unread.popleft(), LinkRequest):
                 self._answer(item.replies)

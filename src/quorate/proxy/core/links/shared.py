@@ -116,6 +116,9 @@ def describe_refusal(refusal: ClerkError) -> str:
 
 
 class ProxyDriver[CoreT: Core](CoreDriver[CoreT], Protocol):
+    awaits_pushes: bool
+    """Whether the kernel should notice quickly that an idle connection has failed."""
+
     @property
     def core(self) -> CoreT:
         """The core, for reading only. It does not yet reflect what was just submitted or posted."""

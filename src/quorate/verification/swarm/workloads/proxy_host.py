@@ -222,6 +222,7 @@ class _DeferredDriver[CoreT: Core]:
     """A driver that acts only after its caller has returned, as the asyncio driver does."""
 
     def __init__(self, driver: SimulatedDriver[CoreT], scheduler: Timers) -> None:
+        self.awaits_pushes = False
         self._driver = driver
         self._soon = partial(scheduler.after, 0)
 

@@ -33,6 +33,8 @@ _KEY_EVENTS = "__keyevent@0__:hincrbyfloat"
 """No other workload causes this event. Its message is the key."""
 TOPICS = {**dict.fromkeys((*CHANNELS, _KEY_EVENTS), ""), PATTERN: "P", _SHARD_CHANNEL: "S"}
 """The prefix of `SUBSCRIBE` and `UNSUBSCRIBE` for each topic."""
+COUNTED_CHANNEL = "counted"
+"""Only subscribers that can move use it, and they never leave it; see `counts`."""
 
 
 # ---------------------------------------------------------------------- the check
@@ -42,13 +44,15 @@ class RecordedSubscription(msgspec.Struct, eq=False):
     """One subscription, until it ends or its client is told of a gap."""
 
     topic: str
-    """One of `TOPICS`."""
+    """One of `TOPICS`, or `COUNTED_CHANNEL`."""
     begun: int
     confirmed: int = NEVER
     messages: list[int] = []
     """The numbers of its messages, in the order of their arrival."""
     complete_at: int = 0
     """The send time of the last answered `PING` or `UNSUBSCRIBE`."""
+    round_trips: list[tuple[int, int]] = []
+    """When each command that a node has answered since the confirmation was sent and answered."""
 
     def __str__(self) -> str:
         return f"the subscription to {self.topic} of {self.begun} us"
@@ -60,7 +64,7 @@ class MessageHistory:
     def __init__(self) -> None:
         self._messages: dict[int, NumberedWrite] = {}
         self._channels: dict[int, str] = {}
-        self._subscriptions: list[RecordedSubscription] = []
+        self.subscriptions: list[RecordedSubscription] = []
         self.arrivals: defaultdict[object, list[int]] = defaultdict(list)
         """The messages of all of a client's subscriptions, in the order of their arrival."""
 
@@ -68,8 +72,8 @@ class MessageHistory:
         self._messages[message.number], self._channels[message.number] = message, channel
 
     def subscribe(self, topic: str, now: int) -> RecordedSubscription:
-        self._subscriptions.append(RecordedSubscription(topic, now))
-        return self._subscriptions[-1]
+        self.subscriptions.append(RecordedSubscription(topic, now))
+        return self.subscriptions[-1]
 
     def receive(self, subscription: RecordedSubscription, number: int, now: int) -> None:
         """Notes the arrival of a message, or raises `HistoryError` if it must not arrive."""
@@ -95,7 +99,7 @@ class MessageHistory:
     def check(self, logged: list[int]) -> None:
         """Raises `HistoryError` if a subscriber's messages are not those of the log."""
         places = {number: place for place, number in enumerate(logged)}
-        for subscription in self._subscriptions:
+        for subscription in self.subscriptions:
             numbers = subscription.messages
             messages = [self._messages[number] for number in numbers]
             if refused := [m.number for m in messages if m.is_refused or m.number not in places]:

@@ -19,6 +19,7 @@ from quorate.simulator.violations import HistoryError
 from quorate.verification.swarm.workloads.proxy_host import ProxiedSocket, SimulatedProxyHost
 from quorate.verification.swarm.workloads.queues.base import PAUSE_US, ListeningClient, QueueRun
 from quorate.verification.swarm.workloads.queues.messages import (
+    COUNTED_CHANNEL,
     TOPICS,
     MessageHistory,
     RecordedSubscription,
@@ -37,6 +38,7 @@ class Subscriber(ListeningClient):
 
     _ping_patience_us = NEVER
     """A pong after this time may come from a proxy, so it says nothing about the messages."""
+    _is_counted = False
 
     def __init__(self, run: QueueRun, history: MessageHistory, servers: list[str]) -> None:
         super().__init__(run, servers)
@@ -61,6 +63,8 @@ class Subscriber(ListeningClient):
             return
         topic, now = self._rng.choice([*TOPICS]), self._run.now
         action = self._rng.choice(_ACTIONS) if subscriptions else "change"
+        if self._is_counted and COUNTED_CHANNEL not in subscriptions:
+            topic, action = COUNTED_CHANNEL, "change"
         if action == "break":
             self.break_connection()
         self._sent_at = now
@@ -70,7 +74,7 @@ class Subscriber(ListeningClient):
             self._send(f"{TOPICS[topic]}UNSUBSCRIBE {topic}")
         else:
             subscriptions[topic] = self._history.subscribe(topic, now)
-            self._send(f"{TOPICS[topic]}SUBSCRIBE {topic}")
+            self._send(f"{TOPICS.get(topic, '')}SUBSCRIBE {topic}")
 
     def _receive(self, reply: object) -> None:
         subscriptions, sent_at = self.subscriptions, self._sent_at
@@ -96,7 +100,11 @@ class Subscriber(ListeningClient):
                 return
             case _:
                 raise HistoryError(f"a subscriber has got {reply!r}")
-        self._sent_at, pause_us = None, self._pause_us if len(subscriptions) > 1 else PAUSE_US
+        counted = subscriptions.get(COUNTED_CHANNEL)
+        if counted is not None and self._run.now - sent_at < self._ping_patience_us:
+            counted.round_trips.append((sent_at, self._run.now))
+        has_several = len(subscriptions) - self._is_counted > 1
+        self._sent_at, pause_us = None, self._pause_us if has_several else PAUSE_US
         self._later(partial(self._draw_action, subscriptions), pause_us)
 
     def _forget_connection(self) -> None:
@@ -105,6 +113,8 @@ class Subscriber(ListeningClient):
 
 class _MovingSubscriber(Subscriber):
     """Has links instead of a connection to a node. A fault breaks only the links."""
+
+    _is_counted = True
 
     def __init__(self, run: QueueRun, history: MessageHistory, cluster: KnownCluster) -> None:
         super().__init__(run, history, [])
@@ -163,7 +173,9 @@ class SessionSubscriber(_MovingSubscriber):
             self.connection_lost()
 
     def _connect(self) -> None:
-        self._driver = self._links.new_subscriber()
+        self._driver = driver = self._links.new_subscriber()
+        wake = partial(driver.post, SubscriberCore.wake)
+        driver.core.heartbeat.wake = partial(self._scheduler.after, 0, wake)
         self._driver.on_turn = self._read
         self.connected()
 

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
 
+from quorate.client.core.engine.heartbeats import SharedHeartbeats
 from quorate.client.core.engine.route import KnownCluster
 from quorate.kv.reads import read
 from quorate.node.node import Node
@@ -27,6 +28,7 @@ from quorate.verification.swarm.workloads.queues.caches import (
     fill_cache,
     new_pool,
 )
+from quorate.verification.swarm.workloads.queues.counts import SubscriberCounting
 from quorate.verification.swarm.workloads.queues.jobs import JobQueues, PlainWorker, jobs_in
 from quorate.verification.swarm.workloads.queues.messages import (
     CHANNELS,
@@ -61,9 +63,11 @@ class QueueWorkload(QueueRun):
         self._session_workers = [
             SessionWorker(f"session-{number}", self, known, jobs, streams) for number in range(2)
         ]
+        known.heartbeats = SharedHeartbeats(few=1)  # so that these subscribers rest and spread
+        self._counting = SubscriberCounting(self)
         self._subscribers = [
-            SessionSubscriber(self, messages.history, known),
-            ProxiedSubscriber(self, messages.history, KnownCluster(known.given)),
+            *(SessionSubscriber(self, messages.history, known) for _ in range(2)),
+            ProxiedSubscriber(self, messages.history, known),
             *(Subscriber(self, messages.history, [address]) for address in addresses),
         ]
         self._trackers = [TrackingClient(self, counters) for _ in range(2)]
@@ -76,6 +80,7 @@ class QueueWorkload(QueueRun):
             "worker": [*self._workers],
             "session-worker": [*self._session_workers],
             "subscriber": [*self._subscribers],
+            "counter": [self.scripted(self._counting.count)],
             "consumer": [self.scripted(partial(streams.consume, name)) for name in ("a", "b")],
             "follower": [self.scripted(streams.follow)],
             "tracker": [*self._trackers],
@@ -164,6 +169,7 @@ class QueueWorkload(QueueRun):
     def check(self, node: Node) -> None:
         self._jobs.check(node.state.query)
         self._messages.history.check([*logged_messages(self.cluster)])
+        self._counting.check(self._messages.history.subscriptions)
         self._streams.check(node.state.query)
 
     @property
