@@ -23,7 +23,12 @@ from quorate.kv.formats.entries import (
     Watched,
     encode_request,
 )
-from quorate.kv.formats.subscriptions import CountSubscribers, DropSubscribers
+from quorate.kv.formats.subscriptions import (
+    CountNamedSubscribers,
+    CountSubscribers,
+    DropSubscribers,
+    NamedChange,
+)
 from quorate.kv.writes import encode_write
 
 FIRST_CALLS = [*first_calls(), *first_stream_calls()]
@@ -110,13 +115,16 @@ def draw_write(rng, index, now_ms):
 def writes_of_nodes(rng, index):
     """Returns one write of each kind that is no call of a command."""
     node, counts = rng.randrange(1, 3), {topic: rng.randrange(3) for topic in _TOPICS}
+    name, serial = rng.choice((b"a", b"b")), rng.randrange(3)
+    changes = [NamedChange(name, serial, topic, rng.random() < 0.7) for topic in _TOPICS]
     return [
         PutBack(0, rng.choice((b"list:2", b"list:0")), Side.LEFT, [b"1", b"2"], []),
         PutBack(0, b"zset:32", Side.BY_SCORE, [b"40"], [1.5]),
         MarkReads([crc32(key) for key in rng.sample(KEYS, 10)]),
         Shrink(),
         CountSubscribers(node, b"%d" % index, rng.random() < 0.3, counts),
-        DropSubscribers(node, index - rng.randrange(20)),
+        CountNamedSubscribers(node, b"", rng.random() < 0.3, {}, changes, [b"a"] * (serial // 2)),
+        DropSubscribers(node * rng.randrange(2), index - rng.randrange(20)),
         draw_settings(rng),
         SetMaxMemory(DEFAULT_ID, 200_000),
         ProposeMaxMemory(250_000),

@@ -185,7 +185,7 @@ def test_keys_that_a_write_reads_are_tracked(read):
     cache = rig.connect()
     cache.call(f"HELLO 3; CLIENT TRACKING ON; {read}")
     rig.connect().call("SET k 1")
-    assert cache.replies(0) == [CHANGED]
+    assert cache.replies(1) == [CHANGED]
 
 
 def test_write_uses_up_client_caching():
@@ -193,7 +193,7 @@ def test_write_uses_up_client_caching():
     cache = rig.connect()
     cache.call("HELLO 3; CLIENT TRACKING ON OPTOUT; CLIENT CACHING NO; INCR n; GET k; INCR n")
     rig.connect().call("SET k 1")
-    assert cache.replies(0) == [CHANGED]
+    assert cache.replies(1) == [CHANGED]
 
 
 def test_own_write_is_not_reported_with_noloop():

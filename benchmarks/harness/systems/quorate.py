@@ -67,7 +67,10 @@ class Quorate(System):
 
     @property
     def leader_cpu_s(self) -> float:
-        return process_cpu_s(self.cluster.pid(self._node_at(self.servers[0])))
+        return process_cpu_s(self.pid_at(self.servers[0]))
+
+    def pid_at(self, server: str) -> int:
+        return self.cluster.pid(self._node_at(server))
 
     def kill_leader(self) -> None:
         self.find_leader()

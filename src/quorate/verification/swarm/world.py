@@ -543,7 +543,7 @@ def is_client_name(name: str) -> bool:
     """Whether a client of some run may have this name."""
     names = (
         r"(clerk|collections|lua|plain|pooled|proxied|reader|redis|transactions|visitor)-\d"
-        r"|((session-)?(producer|worker)|subscriber|cache|consumer|follower|tracker)-\d"
+        r"|((session-)?(producer|worker)|subscriber|cache|consumer|counter|follower|tracker)-\d"
         r"|(contender|observer|mirror|feed-(consumer|reader|writer))-\d"
         "|backlog-(limit|producer|worker)"
         "|administrator|large-values|expiring|idle-collections|maxmemory"
