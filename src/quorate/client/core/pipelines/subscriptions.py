@@ -153,8 +153,8 @@ class Subscriptions:
         if position is not None and not self.is_moving:  # or it would not cover all names
             self._position, self._count = position, 0
 
-    def _confirm(self, command: Words, name: bytes) -> bool:
-        """Records one confirmation; returns whether it is the last of its command."""
+    def _confirm(self, command: Words, name: Any) -> bool:
+        """Records one confirmation; returns whether it is the last. `name` may be None."""
         names = self.names[command[0].replace(b"UN", b"")]
         if command[0] in SUBSCRIBE_COMMANDS:
             names[name] = None

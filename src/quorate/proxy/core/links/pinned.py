@@ -48,6 +48,7 @@ from quorate.client.core.pipelines.subscriptions import (
 )
 from quorate.protocol.sentinel import SWITCH_CHANNEL
 from quorate.proxy.core.links.shared import ProxyHost, ProxyLinks, ReplyMeter, reply_bytes
+from quorate.raft.deadlines import earliest
 from quorate.wire.resp_reply import encode_bulk, encode_push
 
 ID_IN_HELLO = re.compile(rb"(?<=\r\nid\r\n:)\d+")
@@ -305,8 +306,7 @@ class PinnedLink(RoutedCore):
 
     def deadline(self) -> int | None:
         search_at = self._connections.deadline(has_work=self._is_searching)
-        times = (search_at, self._ping_at, self._pong_at)
-        return min((time for time in times if time is not None), default=None)
+        return earliest(earliest(search_at, self._ping_at), self._pong_at)
 
     def take_ready(self) -> ClerkReady:
         connections = self._connections
@@ -410,7 +410,7 @@ class PinnedLink(RoutedCore):
 
     @property
     def _may_move_subscriptions(self) -> bool:
-        names = (name for each in self.subscriptions.names.values() for name in each)
+        names = [name for each in self.subscriptions.names.values() for name in each]
         return self._is_plain_subscriber and (
             not self.subscriptions.has_gap
             or all(name == SWITCH_CHANNEL or self._may_miss(name) for name in names)
@@ -425,9 +425,9 @@ def _pong(ping: Words, protocol: int) -> RawReply:
 
 
 def _is_invalidation(push: object) -> bool:
-    if not isinstance(push, list) or push[:-1] not in INVALIDATION_HEADS:
-        return False
-    return not isinstance(push[-1], bytes)  # anyone can publish a string on that channel
+    if not isinstance(push, list) or not push or isinstance(push[-1], bytes):
+        return False  # anyone can publish a string on that channel
+    return push[:-1] in INVALIDATION_HEADS
 
 
 class PinLostError(NoRouteError):

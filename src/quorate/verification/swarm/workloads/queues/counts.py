@@ -28,8 +28,11 @@ class SubscriberCounting:
         while run.rng.random() > RECONNECTS:
             begun = run.now
             (reply,) = yield [f"PUBSUB NUMSUB {COUNTED_CHANNEL}"]
-            if not run.has_failed(reply):
-                self._counts.append((reply[1], begun, run.now))
+            match reply:
+                case [_, int(count)]:
+                    self._counts.append((count, begun, run.now))
+                case _ if not run.has_failed(reply):
+                    raise HistoryError(f"a count was answered {reply!r}")
             yield PAUSE_US
 
     def check(self, subscriptions: Iterable[RecordedSubscription]) -> None:
