@@ -16,6 +16,8 @@ subscriber a name, by which the cluster counts it once while it moves.
 import random
 from typing import Any, Final
 
+from mypy_extensions import mypyc_attr
+
 from quorate.client.core.engine.connections import ServerConnections
 from quorate.client.core.engine.heartbeats import Heartbeat, SharedHeartbeats
 from quorate.client.core.errors import Meaning, is_busy, meaning_of
@@ -38,6 +40,7 @@ _SUBSCRIBER: Final = b"QUORATE.SUBSCRIBER"
 _MESSAGES: Final = (b"message", b"pmessage", b"smessage")
 
 
+@mypyc_attr(native_class=False)
 class OwnCommand(list[bytes]):
     """A command from `Subscriptions`, whose replies the application does not see."""
 

@@ -28,6 +28,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple, Protocol
 
+from mypy_extensions import mypyc_attr
+
 from quorate.client.core.engine.connections import Unanswered
 from quorate.client.core.engine.heartbeats import HEARTBEAT_US
 from quorate.client.core.engine.interface import ClerkReady, DriverCall
@@ -79,10 +81,12 @@ class PushedInvalidation(NamedTuple):
 _EMPTY_THE_CACHE = PushedInvalidation(encode_push([b"invalidate", None], 3), None)
 
 
+@mypyc_attr(native_class=False)
 class _RepeatedCaching(list[bytes]):
     """The client's `CLIENT CACHING`, after a `PING` has used it up or the link has moved."""
 
 
+@mypyc_attr(native_class=False)
 class _RepeatedTracking(list[bytes]):
     """The client's `CLIENT TRACKING ON`, after the link has moved."""
 
