@@ -81,8 +81,8 @@ def test_snapshots_keep_the_state_and_drops_free_all_memory(steps):
     for step, *arguments in steps:
         step(table, *arguments)
         step(restarted, *arguments)
-        restarted.restart()
-        restarted.machine.listen()
+        restarted.machine = restarted.restart().machine
+        restarted.since = table.since  # a leader may have heard of these changes before
         assert [*restarted.machine.snapshot()] == [*table.machine.snapshot()]
         assert restarted.counts() == table.counts()
     for node in (1, 2, NAMED):
