@@ -79,3 +79,73 @@ def test_many_idle_waiters_send_little_and_still_leave_a_frozen_node():
     began = rig.scheduler.now
     assert all(waiter.replies(1)[0][1] == b"job" for waiter in waiters)
     assert rig.scheduler.now - began < 300_000
+
+
+def block(rig, count, script):
+    workers = [rig.connect() for _ in range(count)]
+    for number, worker in enumerate(workers):
+        worker.begin(script.format(number))
+    rig.run(1)
+    return workers
+
+
+def jobs(count):
+    return [b"%d" % number for number in range(count)]
+
+
+def push(count):
+    return "RPUSH jobs " + b" ".join(jobs(count)).decode()
+
+
+@pytest.mark.parametrize(
+    ("wait", "add"),
+    [
+        ("BLPOP jobs 0", "RPUSH jobs {}"),
+        ("BLPOP jobs:{} 0", "RPUSH jobs:{0} {0}"),
+        ("BLMOVE jobs running LEFT LEFT 0", "RPUSH jobs {}"),
+        ("XREADGROUP GROUP g {} COUNT 1 BLOCK 0 STREAMS s >", "XADD s * job {}"),
+    ],
+)
+def test_workers_that_wake_together_share_batches_and_sessions(wait, add):
+    """Each opened a session and sent a batch, so 2,000 workers overloaded the proxy and leader."""
+    rig = Rig()
+    pusher = rig.connect()
+    pusher.call("XGROUP CREATE s g $ MKSTREAM")
+    workers = block(rig, 100, wait)
+    sent = rig.sent
+    pusher.call("; ".join(add.format(number) for number in range(100)))
+    received = [worker.replies(1) for worker in workers]
+    while isinstance(received[0], list):
+        received = [each[-1] for each in received]
+    assert sorted(received, key=int) == jobs(100)
+    assert rig.sent - sent < 40
+
+
+def test_workers_that_wake_together_outlast_a_change_of_their_password():
+    """Their own links are logged in, but a new link for their takes cannot log in."""
+    rig = Rig()
+    admin = rig.connect()
+    admin.call("ACL SETUSER worker on >old ~* +@all")
+    workers = block(rig, 30, "AUTH worker old; BLPOP jobs 0")
+    admin.call(f"ACL SETUSER worker resetpass >new; {push(30)}")
+    assert sorted((worker.replies(2)[1][1] for worker in workers), key=int) == jobs(30)
+    assert rig.metric("open_takes") == 0
+
+
+@pytest.mark.parametrize("left", [29, 20, 0])
+def test_no_job_is_lost_if_workers_and_node_fail_while_they_wake_together(left):
+    rig = Rig()
+    workers = block(rig, 30, "BLPOP jobs 0")
+    rig.connect().begin(push(30))
+    rig.until(lambda: rig.metric("open_takes") >= 30 - left, 0.000_01)
+    rig.run(0.001)
+    rig.crash()
+    rig.run(0.1)
+    received = [worker.take() for worker in workers[::2]]
+    for worker in workers[::2]:
+        worker.leave()
+    rig.restart()
+    rig.run(3)
+    received += [worker.take() for worker in workers[1::2]]
+    (rest,) = rig.connect().call("LRANGE jobs 0 -1")
+    assert sorted([each.split()[-1] for each in received if each] + rest, key=int) == jobs(30)

@@ -80,13 +80,18 @@ class _BlockedCall:
                 client.context.admit()
             return encode_null_array(client.protocol) if reply is None else reply.data
 
-    def _take(self, request: LinkRequest) -> Exchange[object]:
+    def _take(self, request: LinkRequest, *, may_share: bool = True) -> Exchange[object]:
         client = self._client
         client.deliveries.track(request)
         if not client.links.is_own_link_connected:
             return (yield from self._connect_and_send(request))
         yield from self._check_phase()
-        return (yield LinkCall(client.links.own_link(), request, self._deadline))
+        call = LinkCall(client.links.own_link(), request, self._deadline)
+        if not may_share:
+            return (yield call)
+        if (result := (yield from client.shared.waiters.send_take(call))) is None:
+            return (yield from self._take(request, may_share=False))
+        return result
 
     def _wait(self, request: LinkRequest) -> Exchange[object]:
         """Sends a slice of the wait. If its node fails, a copy is sent on a new link."""

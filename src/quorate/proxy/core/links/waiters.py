@@ -1,7 +1,7 @@
 """Keeps the cost of thousands of blocked clients (*waiters*) low, even during a failover.
 
 A node supports one wait per connection, so each waiter has its own link. A wait is sent as a series
-of time-limited requests, called *slices*. Two rules keep these links from slowing down other
+of time-limited requests, called *slices*. Three rules keep these links from slowing down other
 clients:
 
 **Links connect a few at a time.** A waiter whose node fails does not search for another node. It
@@ -13,6 +13,10 @@ and each slice costs the node a read. So only a few waiters per node use short s
 leave the node when any link has found it unresponsive, or when many waits have failed there. They
 leave a few at a time, because even noticing a closed connection takes too long for thousands of
 links at once.
+
+**Waiters that wake together share a link for their takes.** On its own link, each take needs a
+session and a batch. Thousands of those delay the replies so much that the links suspect their node,
+and open even more connections.
 """
 
 from collections import Counter
@@ -22,13 +26,13 @@ from typing import NamedTuple
 
 from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.engine.route import Profile
-from quorate.client.core.pipelines.errors import NoRouteError
+from quorate.client.core.pipelines.errors import NoRouteError, OverloadedError
 from quorate.client.core.pipelines.link import CommandLink
 from quorate.client.core.pipelines.requests import LinkRequest, Repeat
 from quorate.client.core.pipelines.waiting import BlockingCalls
 from quorate.proxy.core.links.execution import ClientExecution, Exchange, LinkCall, Pause, WaitQueue
 from quorate.proxy.core.links.pinned import Pin
-from quorate.proxy.core.links.shared import DrivenLink, ProxyHost, ProxyLinks
+from quorate.proxy.core.links.shared import DrivenLink, LinkPool, ProxyHost, ProxyLinks
 
 SHORT_SLICE_US = 500_000
 LONG_SLICE_US = 5_000_000
@@ -40,6 +44,8 @@ MAX_LEAVING_AT_ONCE = 16
 """The number of waiters that leave a node in one turn of the event loop."""
 FAILURES_OF_A_NODE = 32
 """If this many waits fail on a node between two checks, the others leave it too."""
+MAX_SEPARATE_TAKES = 8
+"""The number of takes in flight on their waiters' own links. Further takes share a link."""
 PROBE_TIMEOUT_US = 3_000_000
 _BUSY_CHECK_US = 4_000
 _QUIET_CHECK_US = 100_000
@@ -73,6 +79,8 @@ class Waiters:
         self._failures: Counter[str] = Counter()  # failed slices since the last check, by node
         self._last_silent = links.route.cluster.last_silent  # as of the last check
         self._leaving: dict[ClientExecution, None] = {}  # their links are suspended
+        self._separate_takes = 0
+        self._for_takes = LinkPool(links.new_link)  # so that no other write waits behind them
         self._timer: object = None  # identifies the current timer; older timers are ignored
 
     # ------------------------------------------------------------------ connecting
@@ -116,6 +124,7 @@ class Waiters:
         return 0 if self._probe is None else self._host.now() - self._probed_at
 
     def close(self) -> None:
+        self._for_takes.close()
         if self._probe is not None:
             (link, call), self._probe = self._probe, None
             link.abandon(call)
@@ -191,9 +200,30 @@ class Waiters:
         if (last_silent := self._links.route.cluster.last_silent) != self._last_silent:
             self._last_silent = last_silent
             self._leave(*last_silent)
+            self._for_takes.close()  # or the next takes would wait for the silent node too
         for execution in list(islice(self._leaving, MAX_LEAVING_AT_ONCE)):
             if execution in self._leaving:
                 execution.interrupt(None)
+
+    # ------------------------------------------------------------------ takes
+
+    def send_take(self, call: LinkCall) -> Exchange[object]:
+        """Sends a take on its waiter's own link or on a shared link, and returns its result.
+
+        The result is None if the shared link has rejected the take without executing it. The own
+        link may still succeed: it has no queue, and has logged in before any change of password.
+        """
+        request = call.request
+        if self._separate_takes < MAX_SEPARATE_TAKES:
+            self._separate_takes += 1
+            try:
+                return (yield call)
+            finally:
+                self._separate_takes -= 1
+        result = yield LinkCall(self._for_takes.get(request.profile), request, call.deadline)
+        is_denied = isinstance(result, NoRouteError) and result.refusal is not None
+        is_rejected = is_denied or isinstance(result, OverloadedError)
+        return None if is_rejected and not request.may_be_executed else result
 
     # ------------------------------------------------------------------ the timer
 
