@@ -5,6 +5,8 @@ import re
 import pytest
 from tests.proxy.rig import Rig
 
+from quorate.proxy.core.links.waiters import MAX_SHORT_SLICES, SHORT_SLICE_US
+
 
 @pytest.mark.parametrize("library", [None, "redis-py 8.1.0", "go-redis 9.7.3"])
 def test_blocked_client_waits_for_the_end_of_an_outage(library):
@@ -149,3 +151,29 @@ def test_no_job_is_lost_if_workers_and_node_fail_while_they_wake_together(left):
     received += [worker.take() for worker in workers[1::2]]
     (rest,) = rig.connect().call("LRANGE jobs 0 -1")
     assert sorted([each.split()[-1] for each in received if each] + rest, key=int) == jobs(30)
+
+
+@pytest.mark.long
+def test_idle_waiters_renew_less_often_when_there_are_many():
+    rig = Rig()
+    block(rig, 500, "BLPOP jobs 0")
+    rig.run(5)
+    sent = rig.sent
+    rig.run(10)
+    watching = 10_000_000 // SHORT_SLICE_US * MAX_SHORT_SLICES
+    assert rig.sent - sent - watching < 600  # else 936
+
+
+def test_waiter_on_a_long_slice_watches_its_node_when_the_others_have_left():
+    """It noticed a frozen node only at the end of its slice."""
+    rig = Rig(3)
+    watchers = block(rig, MAX_SHORT_SLICES, "BLPOP other 0")
+    (worker,) = block(rig, 1, "BLPOP jobs 0")
+    for watcher in watchers:
+        watcher.leave()
+    rig.run(0.2)
+    rig.leader.pause(20_000_000)
+    rig.run(1.2)
+    rig.connect().call("RPUSH jobs a")
+    assert worker.replies(1) == [[b"jobs", b"a"]]
+    assert worker.waited_s < 0.3

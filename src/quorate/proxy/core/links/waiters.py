@@ -36,6 +36,10 @@ from quorate.proxy.core.links.shared import DrivenLink, LinkPool, ProxyHost, Pro
 
 SHORT_SLICE_US = 500_000
 LONG_SLICE_US = 5_000_000
+MAX_LONG_SLICE_US = 15_000_000
+"""This bounds how long a dead connection goes unnoticed, by its waiter and by the node."""
+_EXTRA_US_PER_WAITER = 50_000
+_SLICE_GRID_US = 250_000
 MAX_SHORT_SLICES = 32
 """The maximum number of concurrent short slices on one node."""
 MAX_CONNECTING = 8
@@ -170,7 +174,7 @@ class Waiters:
                 return (yield call)
             finally:
                 self._short_slices[server] -= 1
-        calls.next_slice_us, request.may_hedge = LONG_SLICE_US, False
+        calls.next_slice_us, request.may_hedge = self._draw_long_slice_us(), False
         self._long_slices[execution] = _LongSlice(link, request.profile, server, self._host.now())
         if self._timer is None:
             self._check_after(_QUIET_CHECK_US)
@@ -186,6 +190,13 @@ class Waiters:
             if self._failures[server] == FAILURES_OF_A_NODE:
                 self._leave(server, self._host.now())
         return result
+
+    def _draw_long_slice_us(self) -> int:
+        """Slices grow with their number. They end in small groups, which share a read index."""
+        most_us = LONG_SLICE_US + _EXTRA_US_PER_WAITER * len(self._long_slices)
+        most_us = min(most_us, MAX_LONG_SLICE_US)
+        slice_us = self._links.rng.randint((LONG_SLICE_US + most_us) // 2, most_us)
+        return slice_us - (self._host.now() + slice_us) % _SLICE_GRID_US
 
     def _leave(self, server: str, failed_at: int) -> None:
         for execution, wait in list(self._long_slices.items()):
@@ -204,6 +215,16 @@ class Waiters:
         for execution in list(islice(self._leaving, MAX_LEAVING_AT_ONCE)):
             if execution in self._leaving:
                 execution.interrupt(None)
+
+    def _replace_watchers(self) -> None:
+        """Ends a long slice on each node that has no short slice. Its waiter then watches."""
+        for server in [each for each, count in self._short_slices.items() if not count]:
+            for execution, wait in self._long_slices.items():
+                if wait.server == server:
+                    execution.interrupt(None)
+                    break
+            else:
+                del self._short_slices[server]
 
     # ------------------------------------------------------------------ takes
 
@@ -235,6 +256,7 @@ class Waiters:
         if timer is not self._timer:
             return
         self._move_waiters()
+        self._replace_watchers()
         self._admit()
         if self._leaving or (self._queue.waiting and self._probe is None):
             self._check_after(_BUSY_CHECK_US)
