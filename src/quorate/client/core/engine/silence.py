@@ -218,9 +218,8 @@ class SilenceMonitor:
             # The kernel of a frozen node still acknowledges the request, which counts as progress.
             # The driver must notice that early, because it restarts the hedge delay.
             return timer.silent_since + self._first_check_us
-        due = min(
-            timer.checked_at + PROGRESS_CHECK_US, self._probe_at(timer), self._timeout_at(timer)
-        )
+        progress_check_at = max(timer.checked_at + PROGRESS_CHECK_US, timer.silent_since)
+        due = min(progress_check_at, self._probe_at(timer), self._timeout_at(timer))
         return due if timer.probe is None else min(due, timer.probe.hedge_at)
 
     def check(self, timer: ReplyTimer, now: int) -> SilenceVerdict:
