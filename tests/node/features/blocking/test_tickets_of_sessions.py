@@ -29,6 +29,17 @@ def test_unused_ticket_passes_to_the_next_waiter(cluster):
     assert plain.take_replies() == [[b"k", b"a"]]
 
 
+def test_many_unused_tickets_pass_on_gradually(cluster):
+    """A proxy needs time for many attempts. Meanwhile, 500 jobs woke all of its 2,000 workers."""
+    waiters = [cluster.send(cluster.follower, "QUORATE.AWAIT 0 0 BLPOP k 0") for _ in range(150)]
+    cluster.call("RPUSH k" + " a" * 50)
+    cluster.run(2 * HOLD_US)
+    woken = sum(bool(each.take()) for each in waiters)
+    assert 50 < woken < 80
+    cluster.run(10 * HOLD_US)
+    assert woken + sum(bool(each.take()) for each in waiters) == 150
+
+
 def test_earlier_slices_keep_the_place(cluster):
     plain = cluster.send(cluster.follower, "BLPOP k 0")
     sliced = cluster.send(cluster.follower, "QUORATE.AWAIT 5000 0 BLPOP k 0")

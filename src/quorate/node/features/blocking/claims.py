@@ -26,6 +26,12 @@ from quorate.raft.deadlines import earliest
 
 HOLD_US: Final = 20_000
 """How long an element is reserved for another node, or for a client that has received a ticket."""
+_EXTRA_HOLD_US: Final = 1_000
+"""A ticket is held this much longer for each other unused ticket.
+
+A proxy needs time for a burst of tickets. If they all expired meanwhile, their elements would wake
+the next clients, and delay the attempts even more.
+"""
 MAX_NOTED_SOURCES: Final = 10_000
 """The maximum number of sources for which owed nodes are recorded. The oldest is dropped first."""
 MAX_OWED_NODES: Final = 16
@@ -103,10 +109,12 @@ class Claims:
         return ticket
 
     def hold(self, source: Source, elements: int, now: int) -> int:
-        """Claims elements for at most `HOLD_US`, since the client may never make its attempt."""
+        """Claims elements for a short time, since the client may never make its attempt."""
         self.expire(now)
         ticket = self.claim(source, elements)
-        self._held_until[ticket] = now + HOLD_US
+        held = self._held_until
+        until = now + HOLD_US + _EXTRA_HOLD_US * len(held)
+        held[ticket] = max(until, next(reversed(held.values()), 0))  # `expire` needs them in order
         return ticket
 
     def release(self, ticket: int) -> None:
