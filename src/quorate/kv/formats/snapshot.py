@@ -36,6 +36,7 @@ from quorate.kv.formats.section import (
     packed_part,
 )
 from quorate.kv.formats.subscriptions import (
+    SavedNames,
     SavedRows,
     restore_names,
     restore_rows,
@@ -78,6 +79,7 @@ def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterato
         use_counters=keyspace.use_counters.saved(),
         scripts=keyspace.scripts.saved(),
         subscribers=saved_rows(keyspace),
+        names=saved_names(keyspace),
     )
     small: list[bytes] = []
     if keyspace.tokens.last:
@@ -89,11 +91,7 @@ def snapshot(keyspace: Keyspace, users: Users, *, cuts_strings: bool) -> Iterato
         small.append(encode_section(Section(*head, 0, [], reserve=reserve)))
     if (position := keyspace.packing_position) is not None:
         small.append(encode_section(Section(*head, 0, [], packing_position=position)))
-    names = (
-        encode_section(Section(*head, 0, [], named_subscribers=part))
-        for part in saved_names(keyspace)
-    )
-    return chain(rest, names, small, _sections_with_keys(head, walks, cuts_strings=cuts_strings))
+    return chain(rest, small, _sections_with_keys(head, walks, cuts_strings=cuts_strings))
 
 
 def _sections_without_keys(
@@ -105,6 +103,7 @@ def _sections_without_keys(
     use_counters: Iterator[CountersPart],
     scripts: list[SavedScript | Library | Overrun],
     subscribers: Iterator[SavedRows],
+    names: Iterator[SavedNames],
 ) -> Iterator[bytes]:
     if users.index:
         yield _encoder.encode((*head, 0, [], None, users))
@@ -118,6 +117,8 @@ def _sections_without_keys(
         yield _encoder.encode((*head, 0, [], None, None, 0, script))
     for rows in subscribers:
         yield encode_section(Section(*head, 0, [], subscribers=rows))
+    for named in names:
+        yield encode_section(Section(*head, 0, [], named_subscribers=named))
 
 
 def _sections_with_keys(
