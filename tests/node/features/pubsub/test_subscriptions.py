@@ -166,12 +166,16 @@ def test_subscribers_are_closed_if_the_node_cannot_keep_up():
 
 
 @pytest.mark.long
-def test_client_beyond_the_limit_of_the_table_is_closed(cluster, call, subscribe):
+@pytest.mark.parametrize("is_named", [False, True])
+def test_client_beyond_the_limit_of_the_table_is_closed(cluster, call, subscribe, is_named):
     admin = cluster.leader.connect()
     assert call(admin, "CONFIG", "SET", "maxmemory", "16mb") == [b"OK"]
     modest, greedy = subscribe(cluster.leader), cluster.leader.connect()
+    if is_named:  # its memory is freed at once, although it has sent no farewell
+        call(greedy, "QUORATE.FOLLOW")
+        assert call(greedy, "QUORATE.SUBSCRIBER", "greedy", 0) == [b"OK"]
     *confirmed, error = call(greedy, "SUBSCRIBE", *[b"%d" % n + bytes(100_000) for n in range(22)])
-    assert len(confirmed) == 21  # the last one in the reserve
+    assert len(confirmed) == (15 if is_named else 21)  # the last one in the reserve
     assert "exceed maximum allowed memory" in str(error)
     assert greedy.is_closed
     assert not modest.is_closed

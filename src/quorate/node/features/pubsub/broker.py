@@ -172,12 +172,12 @@ class Broker(NodePart):
         if subscriber is None or not subscriber.is_following or subscriber.topics:
             raise RefusedError("the name must follow QUORATE.FOLLOW, before all subscriptions")
         subscriber.name, subscriber.serial = name, serial
-        subscriber.is_counted_by_name = level >= Since.NAMED_SUBSCRIBERS
+        subscriber.is_counted_by_name = subscriber.may_linger = level >= Since.NAMED_SUBSCRIBERS
 
     def unfollow(self, connection: Connection, name: bytes, *, level: int) -> None:
         """Ends the count of a named subscriber, whichever node it has used."""
         if (subscriber := self._subscribers.get(connection.id)) is not None:
-            subscriber.has_said_farewell |= subscriber.name == name
+            subscriber.may_linger &= subscriber.name != name
         if level >= Since.NAMED_SUBSCRIBERS:
             self._counts.add_farewell(name)
             self.wake()
@@ -272,6 +272,7 @@ class Broker(NodePart):
     def _close_for_room(self, subscriber: Subscriber, now: int) -> None:
         client = describe_client(subscriber.connection)
         self._meter.refusals.add(["subscriptions"], command="subscribe", client=client, now=now)
+        subscriber.may_linger = False  # others need its room now
         self._close(subscriber, now, TABLE_FULL)
         if self._evicted is None or self._evicted.size < subscriber.size:
             self._evicted = subscriber

@@ -52,7 +52,8 @@ class Subscriber:
         self.serial = 0
         self.is_counted_by_name = False
         """Whether the table counts it among the `named_subscribers`, not in this node's rows."""
-        self.has_said_farewell = False
+        self.may_linger = False
+        """Whether it stays counted for a while after it has ended, because it may be moving."""
         self.is_resuming = False
         """Whether it gets messages only from the `Replayer`, which uses the next two attributes."""
         self.position = 0

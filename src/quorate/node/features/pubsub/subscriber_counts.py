@@ -147,7 +147,7 @@ class CountWriter:
         self, subscriber: Subscriber, changes: Iterator[SubscriptionChange], now: int
     ) -> None:
         """Queues the changes of a subscriber that has ended."""
-        if subscriber.is_counted_by_name and not subscriber.has_said_farewell:
+        if subscriber.may_linger:
             is_moving = subscriber.unconfirmed and (subscriber.topics or subscriber.serial)
             until = now + (MOVE_TIMEOUT_US if is_moving else LINGER_US)
             heappush(self._lingering, (until, next(self._serials), changes))
