@@ -1,6 +1,6 @@
 """Measures how thousands of waiting clients of a proxy affect a failover for its other clients.
 
-    python -m benchmarks.speed.blocked_clients [--rounds 3] [--block-s 0 | --subscribe]
+    python -m benchmarks.speed.blocked_clients [--rounds 3] [--block-s 0]
         [--proxy VERSION] [--nodes VERSION] [CLIENTS ...]
 
 Each blocked client waits in `BRPOP` on a list of its own, while one more client writes through the
@@ -8,8 +8,7 @@ same proxy. The leader is killed. The election counts as over when a remaining n
 first reports that it leads. The writer goes on until all blocked clients are waiting on a node
 again. Each figure is the worst of all rounds.
 
-With `--subscribe`, each client subscribes to a channel of its own instead, and reconnects if it is
-disconnected. A proxy accepts one client for every four open files that `ulimit -Hn` allows.
+A proxy accepts one client for every four open files that `ulimit -Hn` allows.
 """
 
 import argparse
@@ -37,7 +36,6 @@ POLL_S = 0.01
 WAITING_SHARE = 0.98
 """Some clients are always between two slices of their wait."""
 SETTLE_S = 2.0
-RECONNECT_S = 0.1
 GIVE_UP_S = 120.0
 SPARE_CONNECTIONS = 1_000
 
@@ -70,31 +68,14 @@ async def keep_blocking(streams: Streams, key: int, block_s: float) -> None:
         await ask(streams, f"BRPOP queue:{key} {block_s}")
 
 
-async def keep_subscribing(address: str, channel: int) -> None:
-    while True:
-        with contextlib.suppress(ConnectionError):
-            async with contextlib.AsyncExitStack() as stack:
-                reader, writer = await connect(address, stack)
-                writer.write(b"SUBSCRIBE channel:%d\r\n" % channel)
-                while (line := await reader.readline()) and not line.startswith(b"-"):
-                    pass
-        await asyncio.sleep(RECONNECT_S)
-
-
-def run_clients(address: str, clients: int, block_s: float | None) -> None:
-    """Runs in a process of its own, so that reconnecting clients do not delay the writer.
-
-    Without `block_s`, the clients subscribe.
-    """
+def run_clients(address: str, clients: int, block_s: float) -> None:
+    """Runs in a process of its own, so that the waiting clients do not delay the writer."""
 
     async def run() -> None:
         async with contextlib.AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
             pacer = await connect(address, stack)
             for key in range(clients):
-                if block_s is None:
-                    tasks.create_task(keep_subscribing(address, key))
-                else:
-                    tasks.create_task(keep_blocking(await connect(address, stack), key, block_s))
+                tasks.create_task(keep_blocking(await connect(address, stack), key, block_s))
                 if key % 20 == 0:
                     await ask(pacer, "INCR n")
 
@@ -112,7 +93,7 @@ async def until_leading(nodes: list[Streams]) -> float:
 async def until_waiting(nodes: list[Streams], clients: int) -> float:
     while True:
         sections = b"".join([await ask(node, "INFO clients") for node in nodes])
-        counts = re.findall(rb"^(?:blocked|pubsub)_clients:(\d+)", sections, re.MULTILINE)
+        counts = re.findall(rb"^blocked_clients:(\d+)", sections, re.MULTILINE)
         if sum(map(int, counts)) >= WAITING_SHARE * clients:
             return time.perf_counter()
         await asyncio.sleep(10 * POLL_S)
@@ -145,13 +126,12 @@ async def fail_over(cluster: Quorate, proxy: Proxy, clients: int) -> Failover:
 def measure(clients: int, arguments: argparse.Namespace) -> Failover:
     limit = f"--max-connections={clients + SPARE_CONNECTIONS}"
     directory = OUTPUT / "run/blocked-clients"
-    block_s = None if arguments.subscribe else arguments.block_s
     with (
         Quorate(directory, serve_options=[limit], program=arguments.nodes) as cluster,
         Proxy(cluster, limit, program=arguments.proxy) as proxy,
     ):
         waiting = multiprocessing.get_context("spawn").Process(
-            target=run_clients, args=(proxy.servers[0], clients, block_s)
+            target=run_clients, args=(proxy.servers[0], clients, arguments.block_s)
         )
         waiting.start()
         try:
@@ -166,7 +146,6 @@ def main() -> None:
     parser.add_argument("clients", nargs="*", type=int, default=[0, 2000, 4000])
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--block-s", type=float, default=0, help="the timeout of each BRPOP")
-    parser.add_argument("--subscribe", action="store_true", help="subscribers instead of BRPOP")
     parser.add_argument("--nodes", type=program_of, default=QUORATE, help="a commit or a checkout")
     parser.add_argument("--proxy", type=program_of, default=QUORATE, help="a commit or a checkout")
     arguments = parser.parse_args()

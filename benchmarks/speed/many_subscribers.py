@@ -38,7 +38,7 @@ FILES_PER_CLIENT = 4
 SETTLE_S = 3.0
 IDLE_S = 10.0
 MESSAGES = 9
-WRITES = 2_000
+WRITES = 1_000
 GIVE_UP_S = 120.0
 FAULTS = {"killed": signal.SIGKILL, "frozen": signal.SIGSTOP}
 
@@ -123,7 +123,7 @@ def measure_calm(systems: Sequence[System], entrances: Sequence[System], count: 
     return statistics.median(times_s)
 
 
-def measure_fault(count: int, program: Sequence[str], role: str, fault: str) -> None:
+def measure_fault(count: int, program: Sequence[str], fault: str) -> None:
     with (
         proxied(count, program) as (cluster, proxies),
         subscribed(proxies, count) as subscribers,
@@ -131,7 +131,7 @@ def measure_fault(count: int, program: Sequence[str], role: str, fault: str) -> 
         ThreadPoolExecutor() as threads,
     ):
         set_ms(client)
-        pid = cluster.pid_at(cluster.servers[role == "follower"])
+        pid = cluster.pid_at(cluster.servers[0])
         began = time.perf_counter()
         os.kill(pid, FAULTS[fault])
         try:
@@ -144,7 +144,7 @@ def measure_fault(count: int, program: Sequence[str], role: str, fault: str) -> 
         finally:
             os.kill(pid, signal.SIGKILL)
         print(
-            f"{role} {fault}: all have resumed after {time.perf_counter() - began:.1f} s; "
+            f"leader {fault}: all have resumed after {time.perf_counter() - began:.1f} s; "
             f"the slowest SET after the message took {slowest_ms:.0f} ms",
             flush=True,
         )
@@ -164,9 +164,8 @@ def main() -> None:
     with proxied(count, arguments.version) as (cluster, proxies):
         ours_s = measure_calm([cluster, *proxies], proxies, count)
     print(f"with {len(proxies)} proxies, a message takes {ours_s / theirs_s:.1f} times as much")
-    for role in ("leader", "follower"):
-        for fault in FAULTS:
-            measure_fault(count, arguments.version, role, fault)
+    for fault in FAULTS:
+        measure_fault(count, arguments.version, fault)
 
 
 if __name__ == "__main__":

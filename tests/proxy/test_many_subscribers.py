@@ -8,6 +8,8 @@ import pytest
 from tests.proxy.rig import Rig
 
 from quorate.client.core.engine.heartbeats import FEW
+from quorate.kv.errors import RefusedError
+from quorate.node.features.pubsub.broker import Broker
 from quorate.node.features.pubsub.subscriber_counts import LINGER_US, MOVE_TIMEOUT_US
 from quorate.node.limits import NodeLimits
 from quorate.simulator.cluster import SimulatedCluster
@@ -115,6 +117,44 @@ def test_idle_subscribers_resume_from_a_snapshot():
     rig.run(1.5)
     rig.crash()
     rig.restart()
+    rig.run(3)
+    assert_all_get_a_message(rig, clients)
+
+
+def test_idle_subscribers_resume_on_nodes_that_have_restarted():
+    """The snapshots of those nodes are newer than the last heartbeats."""
+    rig = Rig(3)
+    last, others = rig.leader, rig.followers
+    clients = subscribe(rig, 240)
+    rig.connect().call("SET k v")
+    for node in others:
+        rig.cluster.call(node, "QUORATE.SNAPSHOT")
+        rig.run(0.2)
+        node.kill(power=False)
+        rig.restart()
+    rig.run(1.5)
+    last.kill(power=False)
+    rig.until(lambda: all(each.is_closed or has_left(rig, each, last) for each in clients), 0.05)
+    assert not any(each.is_closed for each in clients)
+
+
+@pytest.mark.interpreted
+def test_subscribers_of_older_nodes_keep_their_heartbeats_and_resume(monkeypatch):
+    """Nodes of 0.8.0 send no renewals, so only heartbeats keep a position recent."""
+
+    def reject(*_, **__):
+        raise RefusedError("unknown command 'QUORATE.SUBSCRIBER'")
+
+    monkeypatch.setattr(Broker, "name", reject)
+    rig = rig_that_keeps(20_000)
+    clients, publisher = subscribe(rig, 12 * FEW), rig.connect()
+    sent = rig.sent
+    rig.run(2.1)
+    assert rig.sent - sent >= 2 * len(clients)
+    for _ in range(3):
+        publisher.call("; ".join(["PUBLISH other x"] * 40))
+        rig.run(1.1)
+    rig.leader.kill(power=False)
     rig.run(3)
     assert_all_get_a_message(rig, clients)
 

@@ -6,6 +6,7 @@ An address is `HOST:PORT`. A server list may omit hosts or ports, as in `db1,db2
 import ipaddress
 import re
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from typing import NamedTuple
 
 DEFAULT_HOST = "127.0.0.1"
@@ -40,15 +41,21 @@ class Address(NamedTuple):
     @property
     def is_wildcard(self) -> bool:
         """Whether the host means all of a machine's addresses, which only works for listening."""
-        if _ZERO.fullmatch(self.host):
-            return True
-        try:
-            address = ipaddress.ip_address(self.host)
-        except ValueError:
-            return False  # a name
-        return address.is_unspecified or int(address) == _MAPPED_ZERO
+        return _is_wildcard(self.host)
 
 
+@lru_cache
+def _is_wildcard(host: str) -> bool:
+    if _ZERO.fullmatch(host):
+        return True
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return False  # a name
+    return address.is_unspecified or int(address) == _MAPPED_ZERO
+
+
+@lru_cache  # each handshake asks for the same few addresses
 def parse_address(text: str) -> Address:
     """Parses `HOST:PORT`; an IPv6 host is written in brackets.
 
@@ -64,6 +71,7 @@ def parse_address(text: str) -> Address:
     return Address(host, int(port))
 
 
+@lru_cache
 def is_loopback(text: str) -> bool:
     """Whether only the machine itself can connect to an address; False for names."""
     host, _ = parse_address(text)

@@ -157,6 +157,8 @@ class Replica[QueryT, ResultT]:
         """How much Raft state the disk holds."""
         self.moved_at: int | None = None
         """When a part of a large message was last received from a peer or delivered to one."""
+        self.linked_at_index = 0
+        """The commit index when a connection with a peer was last made, as after its restart."""
         self._raft = raft
         self._in_use = StateInUse(new_state)
         self._portion: tuple[Entry, ...] = ()  # the entries being applied
@@ -531,6 +533,8 @@ class Replica[QueryT, ResultT]:
     def link_changed(self, peer: NodeId, *, up: bool, now: int) -> None:
         """Reports that a connection with another node was made or lost."""
         self._raft.link_changed(peer, up=up, now=now)
+        if up:
+            self.linked_at_index = self._raft.commit_index
 
     def link_carries(self, peer: NodeId, *, is_carrying: bool, now: int) -> None:
         """Reports that a large message to another node is on its way, or was delivered."""

@@ -83,6 +83,8 @@ class BlockingDriver[CoreT: Core](SocketDriver[CoreT]):
         super()._start()
         self.lock = threading.RLock()
         """The lock that is held during a turn."""
+        self.max_sleep_us = MAX_SLEEP_US
+        """How long the reader sleeps at most. Raise it only if no other thread ever waits."""
         self._threads: set[int] = set()  # the threads that are waiting in the driver
         self._reader: int | None = None
         # The waiting threads other than the reader. Each is blocked on its own lock.
@@ -196,7 +198,7 @@ class BlockingDriver[CoreT: Core](SocketDriver[CoreT]):
                     return
                 if is_reader := self._reader is None:
                     self._reader, self._wake_at = me, self._deadline() or NEVER
-                    wait_us = min(deadline, now + MAX_SLEEP_US, self._wake_at) - now
+                    wait_us = min(deadline, now + self.max_sleep_us, self._wake_at) - now
                     bell = self._bell = self._bell or self._spares.take()
                     is_polled = bell is not None and bell is self._polled_bell
                     blocker = (is_polled and self._poll) or self._new_poll()

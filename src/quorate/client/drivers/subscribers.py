@@ -12,12 +12,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
+from quorate.client.core.engine.heartbeats import HEARTBEAT_US, MAX_REST_S
 from quorate.client.core.engine.route import KnownCluster
 from quorate.client.core.errors import NotExecutedError
 from quorate.client.core.pipelines.requests import Words
 from quorate.client.core.pipelines.subscriber import SubscriberCore, SubscriberRequest
 from quorate.client.drivers.asynchronous import AsyncDriver
-from quorate.client.drivers.blocking import BlockingDriver, start_daemon
+from quorate.client.drivers.blocking import MAX_SLEEP_US, BlockingDriver, start_daemon
 from quorate.client.drivers.dialer import Dialer
 from quorate.client.drivers.doorbell import Doorbell
 
@@ -149,6 +150,8 @@ class SubscriberThread:
         return self._is_closed
 
     def _notify(self) -> None:
+        is_resting = self._core.heartbeat.is_resting
+        self._driver.max_sleep_us = MAX_REST_S * HEARTBEAT_US if is_resting else MAX_SLEEP_US
         if self._core.has_unread or self._is_closed:
             if self._bell is not None:
                 self._bell.ring()

@@ -17,6 +17,7 @@ import socket
 import threading
 import time
 from concurrent.futures import Future
+from functools import lru_cache
 from typing import NamedTuple
 
 MAX_LOOK_UPS = 256
@@ -197,6 +198,7 @@ def _ask_system(host: str, flags: int = 0) -> tuple[HostAddress, ...]:
     return tuple(dict.fromkeys(addresses))
 
 
+@lru_cache
 def is_literal(host: str) -> bool:
     """Whether a host is an address, which needs no look-up."""
     try:

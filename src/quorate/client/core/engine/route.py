@@ -9,6 +9,7 @@ The shared state needs no lock, because each change is a single assignment or de
 
 from collections import deque
 from collections.abc import Callable, Iterable
+from itertools import chain
 from typing import NamedTuple
 
 import msgspec
@@ -225,7 +226,7 @@ class Route(NamedTuple):
 
 def joined(*lists: Iterable[str]) -> tuple[str, ...]:
     """Concatenates address lists in order, and removes duplicates."""
-    return tuple(dict.fromkeys(address for addresses in lists for address in addresses))
+    return tuple(dict.fromkeys(chain(*lists)))
 
 
 def round_from(servers: tuple[str, ...], server: str, *, skip: int = 0) -> tuple[str, ...]:

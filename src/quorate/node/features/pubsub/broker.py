@@ -213,25 +213,21 @@ class Broker(NodePart):
 
     @property
     def _position(self) -> bytes:
-        """The running action's position."""
-        return self._encode_position(self._delivery.position)
+        """The running action's position. It names the cluster, as a restore repeats indexes."""
+        return b"%b:%a" % (self._identity, self._delivery.position)  # mypyc's %d leaks from 2**62
 
-    def _encode_position(self, position: int) -> bytes:
-        """Adds the cluster's identity, because a restore repeats indexes."""
-        return b"%b:%a" % (self._identity, position)  # mypyc's %d leaks from 2**62
-
-    def _renew(self, subscribers: list[Subscriber], position: int, _now: int) -> int:
-        renewal: list[Reply] = [b"renewal", self._encode_position(position)]
+    def _renew(self, subscribers: list[Subscriber], _now: int) -> int:
+        renewal: list[Reply] = [b"renewal", self._position]
         pushes = {2: encode_push(renewal, 2), 3: encode_push(renewal, 3)}
         for each in subscribers:
-            if each.name and each.topics and not (each.has_ended or each.is_resuming):
+            if each.topics and not (each.has_ended or each.is_resuming):
                 each.connection.push(pushes[each.connection.state.protocol])
         return len(subscribers)
 
     def _queue_renewals(self) -> None:
         named = [each for each in self._subscribers.values() if each.name]
         for part in batched(named, _RENEWALS_PER_ACTION, strict=False):
-            self._delivery.add_action(partial(self._renew, [*part], self._history.position))
+            self._delivery.add_action(partial(self._renew, [*part]))
 
     def forget(self, connection: Connection, now: int) -> None:
         """Ends a connection's subscriptions now. The replicated counts are updated later."""
@@ -391,7 +387,8 @@ class Broker(NodePart):
                 self._delivery.add_message(message)
         if self._users.users is not self._reviewed_users:
             self._review_permissions(now)
-        if self._renewals.take_due(self._replica.raft.snapshot.index, now):
+        start_index = max(self._replica.raft.snapshot.index, self._replica.linked_at_index)
+        if self._renewals.take_due(start_index, now):
             self._queue_renewals()
         self._counts.end_lingering(now)
         if self._replayer.waiting and not self._pushes.has_overflowed:
@@ -421,10 +418,6 @@ class Broker(NodePart):
         )
 
     def _stop_serving(self, reason: str, now: int) -> None:
-        if self._delivery.has_work and not self._pushes.has_overflowed:
-            self._delivery.advance(now)
-        if not self._delivery.has_work:
-            self._renew([*self._subscribers.values()], self._history.position, now)
         self._close_all(f"this node is {reason}", now)
         for subscriber in [each for each in self._subscribers.values() if each.unconfirmed]:
             self._close(subscriber, now, NOT_CONFIRMED)

@@ -5,9 +5,7 @@ their beginning in two ways, and the node sees both coming:
 
 - New messages displace old ones. Positions are renewed long before that.
 - A restarted node has only the messages since its snapshot. So positions are renewed after each
-  snapshot, and before the node stops, because the other nodes may have restarted since.
-
-Without messages and snapshots, no position is renewed.
+  snapshot of this node, and whenever another node may have restarted.
 """
 
 from typing import Final
@@ -30,12 +28,12 @@ class RenewalSchedule:
         self._added_bytes = 0
         self._not_before = 0
 
-    def take_due(self, snapshot_index: int, now: int) -> bool:
-        """Returns whether to renew all positions now."""
+    def take_due(self, start_index: int, now: int) -> bool:
+        """Returns whether to renew all positions. A history may start behind `start_index`."""
         history = self._history
         is_due = now >= self._not_before and (
             history.added_bytes - self._added_bytes >= self._step_bytes
-            or self._position < position_before(snapshot_index + 1) <= history.position
+            or self._position < position_before(start_index + 1) <= history.position
         )
         if is_due:
             self._position, self._added_bytes = history.position, history.added_bytes

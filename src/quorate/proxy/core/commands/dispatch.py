@@ -295,6 +295,7 @@ _HANDLERS: dict[bytes, Callable[[ProxyClient, Words], Exchange[bytes]]] = {
     b"QUORATE.FOLLOW": _follow,
     b"QUORATE.POSITION": _follow,
     b"QUORATE.SUBSCRIBER": _follow,
+    b"QUORATE.UNFOLLOW": _follow,
     b"RESET": _reset,
     b"ROLE": pool_checks.role,
     b"SELECT": _select,
