@@ -174,8 +174,8 @@ def test_subscribers_take_turns():
     for _ in range(2 * at_once):
         rig.connect().begin("SUBSCRIBE news")
     rig.work(1.5)
-    assert at_once < rig.near.clients < 1.5 * at_once
-    rig.work(1)
+    assert at_once < rig.near.clients < 2 * at_once
+    rig.work(8)  # those that rest move after their next heartbeat
     assert rig.near.clients > 2 * at_once
 
 

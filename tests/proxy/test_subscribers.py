@@ -78,6 +78,7 @@ def test_partly_confirmed_command_is_completed():
     rig, names = Rig(), [b"%d" % number for number in range(5_000)]
     client = rig.connect()
     client.write(encode_command(b"SUBSCRIBE", *names))
+    rig.until(client.unsent_bytes, 0.000_01)
     first = client.replies(1)
     assert len(first) < len(names)
     publish_unseen(rig, "0", 1)

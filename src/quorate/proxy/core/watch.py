@@ -18,7 +18,7 @@ def oldest_wait_us(clients: ProxyClients) -> int:
     return max(
         (
             now - max(each.pipeline.waiting_since, each.links.sender.now)
-            for each in clients.by_id.values()
+            for each in clients.find_busy()
             if each.execution.request is not None and not each.execution.is_blocked
         ),
         default=0,

@@ -218,7 +218,13 @@ class SubscriberCore(RoutedCore):
             cause = self._connections.last_failure or "the connection was closed"
             self._prepare_next_link(cause.replace("no reply", "the node does not answer"))
 
+    def _excuse_rest(self) -> None:
+        """The time in which no reply was due does not count as an outage."""
+        if self.is_receiving and self._is_subscribed and not self._sent:
+            self._progress_at = max(self._progress_at, self._now - HEARTBEAT_US)
+
     def _send(self) -> None:
+        self._excuse_rest()
         subscriptions = self._subscriptions
         requests = [SubscriberRequest(each) for each in subscriptions.take_commands()]
         while self._unsent and not subscriptions.is_moving:
@@ -234,8 +240,7 @@ class SubscriberCore(RoutedCore):
         return self._subscriptions.is_subscribed
 
     def _prepare_next_link(self, cause: object) -> None:
-        if self.is_receiving and self._is_subscribed:  # a rest is no outage
-            self._progress_at = max(self._progress_at, self._now - 2 * HEARTBEAT_US)
+        self._excuse_rest()
         self._number = None
         self._subscriptions.leave_node(self._now)
         self._unsent.extendleft(each for each in reversed(self._sent) if not each.is_own)

@@ -137,6 +137,7 @@ class ProxyClients:
         """The Sentinel service names that a node last listed."""
         self.is_draining = False
         """Whether the proxy is about to stop, and so hands out no more jobs."""
+        self._may_be_busy = False  # whether any client may be executing commands
         self._kept_alive: dict[ProxyClient, None] = {}
         self._logged: set[str] = set()
 
@@ -147,6 +148,16 @@ class ProxyClients:
     def remove(self, client: ProxyClient) -> None:
         self.by_id.pop(client.id, None)
         self.buffers.remove(client.buffers)
+
+    def note_execution(self) -> None:
+        self._may_be_busy = True
+
+    def find_busy(self) -> list[ProxyClient]:
+        """Returns the clients that are executing commands. This costs nothing if all stay idle."""
+        everyone = self.by_id.values() if self._may_be_busy else ()
+        busy = [each for each in everyone if not each.execution.is_idle]
+        self._may_be_busy = bool(busy)
+        return busy
 
     def note_subscribing(self, client: ProxyClient, *, is_subscribing: bool) -> None:
         (self.subscribing.add if is_subscribing else self.subscribing.discard)(client)
@@ -552,6 +563,7 @@ class ProxyClient:
         return []
 
     def _start(self, exchange: Exchange[list[bytes]]) -> None:
+        self.shared.note_execution()
         self.links.sender.begin(self.now())
         self.execution.start(exchange)
         self._continue(None)
