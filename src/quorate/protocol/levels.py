@@ -158,3 +158,7 @@ class Since:
 
     NAMED_SUBSCRIBERS: Final = 12
     """A subscriber that has a name is counted exactly once while it moves between nodes."""
+    PENDING_ENTRIES: Final = 12
+    """A transaction can require that stream entries are still pending."""
+    PORTABLE_ERRORS: Final = 12
+    """A class's replicated reply omits the wording of errors that other code has raised."""
