@@ -3,12 +3,13 @@
 python payments.py WORKER_NAME https://provider.example/payments
 """
 
+import contextlib
 import sys
 import urllib.error
 import urllib.request
 from http import HTTPStatus
 
-from quorate import Clerk, CommandError
+from quorate import Clerk, CommandError, NotPendingError
 
 worker, provider_url = sys.argv[1:]
 RETRY_AFTER_S = 10
@@ -38,7 +39,8 @@ def settle(clerk, entry):
         t.stream("invoices").acknowledge("payers", entry.id)
         t.stream("invoices").remove(entry.id)
 
-    clerk.transaction(record)
+    with contextlib.suppress(NotPendingError):  # another worker has settled it meanwhile
+        clerk.transaction(record)
 
 
 with Clerk() as clerk:

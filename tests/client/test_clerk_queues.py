@@ -13,6 +13,7 @@ from quorate import (
     Clerk,
     CommandError,
     NotExecutedError,
+    NotPendingError,
     Scored,
     StreamItem,
 )
@@ -116,6 +117,31 @@ def test_consumer_group(clerk, key):
 
     assert clerk.transaction(finish).result == 1
     assert (stream.remove_consumer("g", "ann"), stream.remove_group("g")) == (1, True)
+
+
+async def test_only_the_first_of_two_consumers_commits(one_node, clerk, key):
+    stream = clerk.stream(key)
+    stream.create_group("g")
+    entry = stream.add({"amount": "30"})
+    stream.read_group("g", "slow")
+
+    def bill(t):
+        t.hash(f"{key}:revenue").increment("total", 30)
+        return [t.stream(key).acknowledge("g", entry) for _ in range(2)]
+
+    async def bill_again(t):
+        bill(t)
+
+    with one_node.redis(1) as admin:  # a rule for `XACK` covers the check too
+        admin.execute_command(f"ACL SETUSER {key} on >secret ~{key}* +xack +hincrby +type")
+    with Clerk(one_node.servers, username=key, password="secret") as fast:
+        assert [each.result for each in fast.transaction(bill)] == [1, 0]
+    with pytest.raises(NotPendingError, match=entry.decode()):
+        clerk.transaction(bill)
+    async with AsyncClerk(one_node.servers) as slow:
+        with pytest.raises(NotPendingError):
+            await slow.transaction(bill_again)
+    assert clerk.hash(f"{key}:revenue").get("total") == b"30"
 
 
 def test_subscription_is_iterated_until_it_is_closed(clerk, key):

@@ -5,9 +5,14 @@ import asyncio
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.client.pipelines.memory_driver import started
+from tests.node.memory_cluster import SECOND
 
 from quorate.client.clerk.transactions import run_async_transaction, run_transaction
-from quorate.client.core.errors import CommandError
+from quorate.client.core.errors import CommandError, error_of
+from quorate.protocol.levels import Since
+from quorate.protocol.replies import ErrorReply
+from quorate.wire.announcement import Levels
 
 
 class Store:
@@ -148,3 +153,18 @@ def test_function_of_the_wrong_kind():
         run_transaction(change_async, None)
     with pytest.raises(TypeError, match="`Clerk` takes a plain one"):
         asyncio.run(run_async_transaction(lambda _: None, None))
+
+
+def test_acknowledging_works_below_the_level_that_checks_it():
+    cluster = started(levels=Levels(1, Since.PENDING_ENTRIES - 1))
+    client = cluster.leader.connect()
+
+    def execute(operation):
+        client.send(*operation.arguments)
+        cluster.run(SECOND // 10)
+        (reply,) = client.take_replies()
+        if isinstance(reply, Exception):
+            raise error_of(ErrorReply(*str(reply).split(" ", 1)))
+        return operation.result_of(reply)
+
+    assert run_transaction(lambda t: t.stream("s").acknowledge("g", "1-1"), execute).result == 0

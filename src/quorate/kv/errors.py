@@ -15,6 +15,10 @@ class TooMuchWorkError(RefusedError):
     """A command would take more steps than are left; see `Context.spend`."""
 
 
+class PreconditionError(RefusedError):
+    """A command has found that its transaction must not take effect."""
+
+
 REPLY_TOO_LONG = "reply exceeds maximum allowed size"
 _OUT_OF_MEMORY = "command not allowed when used memory > 'maxmemory'."
 

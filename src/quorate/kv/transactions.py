@@ -2,8 +2,9 @@
 
 A transaction is a single command in the log, so it is executed entirely or not at all. As in Redis,
 a command that fails changes nothing, and the other commands still take effect. A transaction is
-rolled back if it reaches the work ceiling or exceeds the margin above `maxmemory`, or if one of its
-scripts is rolled back. The limits of earlier levels are in `old_levels.transactions`.
+rolled back if it reaches the work ceiling or exceeds the margin above `maxmemory`, if one of its
+scripts is rolled back, or if `QUORATE.PENDING` fails. The limits of earlier levels are in
+`old_levels.transactions`.
 
 For `WATCH`, each database divides its keys into 4,096 groups, and records which entry last changed
 each group. `EXEC` carries what `WATCH` read from these records, and every node compares that with
@@ -29,7 +30,13 @@ from quorate.kv.data.keyspace import DATABASES, Keyspace
 from quorate.kv.data.values import OWN_SLOTS
 from quorate.kv.definitions.context import Context
 from quorate.kv.definitions.definition import Command
-from quorate.kv.errors import NoRoomError, RefusedError, TooMuchWorkError, reply_too_long
+from quorate.kv.errors import (
+    NoRoomError,
+    PreconditionError,
+    RefusedError,
+    TooMuchWorkError,
+    reply_too_long,
+)
 from quorate.kv.formats.entries import Watched
 from quorate.kv.work import ARGUMENT_STEPS, COMMAND_STEPS, COPIED_PER_STEP
 from quorate.protocol.replies import OK, UNDONE, ErrorReply, Reply
@@ -142,7 +149,8 @@ class Execution:
         try:
             reply = self._run(context, command, arguments)
         except RefusedError as error:
-            if isinstance(error, (TooMuchWorkError, NoRoomError)) or context.keyspace.must_undo:
+            is_fatal = isinstance(error, (TooMuchWorkError, NoRoomError, PreconditionError))
+            if is_fatal or context.keyspace.must_undo:
                 raise
             reply = self._count_failure(context, error)
         if self._reply_bytes > 2 * self._max_reply_bytes:

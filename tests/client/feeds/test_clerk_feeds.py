@@ -9,6 +9,7 @@ from tests.support.eventually import HANG_S, eventually
 from quorate import (
     AsyncClerk,
     Clerk,
+    CommandError,
     NoPermissionError,
     NoSuchFeedError,
     Position,
@@ -63,6 +64,17 @@ def test_write_wakes_a_reader_and_closing_ends_it(one_node, clerk, key):
         until_blocked(one_node, 1)
         clerk.close()
         assert rest.result(HANG_S) == []
+
+
+def test_mirror_does_not_call_a_key_of_another_type_missing(clerk, key):
+    clerk.hash(key).put("field", "value")
+    with clerk.mirror(key) as mirror:
+        with pytest.raises(CommandError, match="WRONGTYPE"):
+            mirror.get(key, "default")
+        assert dict(mirror) == {}
+        clerk.delete(key)
+        assert mirror.catch_up()
+        assert key not in mirror
 
 
 def test_mirror_follows_until_it_is_closed(clerk, key):

@@ -31,16 +31,19 @@ class History:
     def __init__(self, driver):
         self._driver = driver
         self._numbers = itertools.count()
-        self._states = {driver.last(): {}}
+        self._states = {driver.last(): ({}, set())}
 
     def write(self, calls):
         server = self._driver.server
         server.transact(*[self._with_value(*call) if call[0] == "SET" else call for call in calls])
         values = {key: server.read("GET", key) for key in KEYS}
         strings = {key: value for key, value in values.items() if isinstance(value, bytes)}
-        self._states[self._driver.last()] = strings
+        self._states[self._driver.last()] = strings, {*filter(values.get, KEYS)} - {*strings}
 
     def at(self, position):
+        return self.with_other_keys_at(position)[0]
+
+    def with_other_keys_at(self, position):
         return self._states[max(each for each in self._states if each <= position)]
 
     def _with_value(self, name, key, length):
@@ -64,7 +67,8 @@ def test_mirror_equals_the_data_at_its_position(transactions, max_length):
             mirror.apply(driver.run(mirror.fetch(len(ends), 0)))
         except PositionTooOldError:
             continue
-        assert mirror.values == history.at(mirror.position)
+        expected = history.with_other_keys_at(mirror.position)
+        assert (mirror.values, mirror.values.other_keys) == expected
         assert mirror.confirmed_at == 0 or mirror.position >= ends[mirror.confirmed_at - 1]
 
 

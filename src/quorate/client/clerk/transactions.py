@@ -24,7 +24,7 @@ from quorate.client.core.clerk.arguments import encode
 from quorate.client.core.clerk.operations import Operation, TransactionBasis, publish
 from quorate.client.core.clerk.pending import Pending
 from quorate.client.core.clerk.transactions import TransactionRun, read, read_types
-from quorate.client.core.errors import ClerkError
+from quorate.client.core.errors import ClerkError, CommandError
 
 
 class _BaseTransaction[ModeT: Mode](HandleSource[ModeT]):
@@ -131,7 +131,11 @@ def run_transaction[Result](
                 if (error := InTransaction(run, execute).read(requirement)) is not None:
                     raise error
             commit = run.commit()
-            if commit is None or execute(commit):
+            try:
+                is_done = commit is None or execute(commit)
+            except CommandError as rejection:
+                is_done = execute(run.commit_after(rejection))
+            if is_done:
                 return result
 
 
@@ -162,5 +166,9 @@ async def run_async_transaction[Result](
                 if (error := await InAsyncTransaction(run, execute).read(requirement)) is not None:
                     raise error
             commit = run.commit()
-            if commit is None or await execute(commit):
+            try:
+                is_done = commit is None or await execute(commit)
+            except CommandError as rejection:
+                is_done = await execute(run.commit_after(rejection))
+            if is_done:
                 return result

@@ -31,6 +31,13 @@ class CommandError(NotExecutedError):
     """
 
 
+class NotPendingError(NotExecutedError):
+    """A transaction acknowledges a stream entry that is not pending, so it has written nothing.
+
+    Usually another consumer has claimed the entry and finished it.
+    """
+
+
 class OutOfMemoryError(NotExecutedError):
     """The data has reached `maxmemory`. Reads and removals still work."""
 

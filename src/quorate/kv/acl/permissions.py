@@ -117,7 +117,7 @@ class Permissions:
             depends_only_on_keys = self._depends_only_on_keys[command] = (
                 command.subcommands is None
                 and not command.channel_right
-                and self._first.allows_every_call(command.name, command.categories)
+                and self._first.allows_every_call(command.rule_name, command.categories)
             )
         if not depends_only_on_keys:
             return False

@@ -49,7 +49,9 @@ Run = Callable[..., Reply]
 FindCostKeys = Callable[[list[bytes]], tuple[int, ...]]
 """Takes name and arguments of a call; see `Command.cost_keys`."""
 
-_ON_GROUPS: Final = frozenset(["xack", "xautoclaim", "xclaim", "xgroup", "xreadgroup"])
+_ON_GROUPS: Final = frozenset(
+    ["quorate.pending", "xack", "xautoclaim", "xclaim", "xgroup", "xreadgroup"]
+)
 
 
 class Returns(Enum):
@@ -95,6 +97,8 @@ class Definition:
     ) -> None:
         self.name = syntax.name
         """The command's name, in lower case."""
+        self.rule_name = syntax.name
+        """The name by which ACL rules allow or deny it."""
         self.syntax = syntax
         self.flags = tuple([flag for flag in flags.split() if not flag.startswith("@")])
         """Redis's flags, such as `readonly`."""
@@ -135,7 +139,7 @@ class Definition:
             subcommand = subcommands.find(arguments[1])
             if subcommand is not None and (level is None or subcommand.level <= level):
                 return subcommand.name, subcommand.categories
-        return self.name, self.categories
+        return self.rule_name, self.categories
 
     def writes(self, arguments: list[bytes]) -> bool:
         """Whether a call goes through the log: `is_write`, unless its subcommand only reads."""

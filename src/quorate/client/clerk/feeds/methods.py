@@ -72,7 +72,7 @@ class FeedMethods:
         """
         runner = BlockingRunner(self._waiting, timeout)
         values, reader = runner.run(list_values(encode_prefix(prefix)))
-        return Listing(values, reader.position)
+        return Listing(dict(values), reader.position)
 
     def mirror(
         self,
@@ -146,7 +146,7 @@ class AsyncFeedMethods:
         """Like `Clerk.listing`."""
         runner = AsyncRunner(self._waiting, timeout)
         values, reader = await runner.run(list_values(encode_prefix(prefix)))
-        return Listing(values, reader.position)
+        return Listing(dict(values), reader.position)
 
     async def mirror(
         self,

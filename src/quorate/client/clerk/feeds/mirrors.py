@@ -19,6 +19,7 @@ from quorate.client.core.clerk.operations import Plan
 from quorate.client.core.errors import (
     AccessError,
     ClerkError,
+    CommandError,
     NoSuchFeedError,
     NotExecutedError,
     StaleMirrorError,
@@ -93,8 +94,11 @@ class _BaseMirror[Runner: (BlockingRunner, AsyncRunner)](Mapping[bytes, bytes]):
 
     def __getitem__(self, key: bytes | str) -> bytes:
         self._check_current()
+        encoded = encode("key", key)
         with self._updated:
-            return self._state.values[encode("key", key)]
+            if encoded in self._state.values.other_keys:
+                raise CommandError(f"WRONGTYPE {encoded!r} exists, but does not hold a string")
+            return self._state.values[encoded]
 
     def __len__(self) -> int:
         self._check_current()
@@ -191,7 +195,8 @@ class Mirror(_BaseMirror[BlockingRunner]):
     """A read-only mapping of the string keys under a prefix, kept up to date by a thread.
 
     A transaction's changes appear together. Two lookups may see different feed positions; use
-    `snapshot`, `items` or `values` for a consistent view. The mirror is thread-safe.
+    `snapshot`, `items` or `values` for a consistent view. The mirror is thread-safe. Looking up a
+    key of another type raises `CommandError`, as `Clerk.get` does.
 
     Reading or waiting raises `StaleMirrorError` if the mirror is older than its `max_age`, if its
     feed is missing or access to the feed is denied, or if the mirror is closed.

@@ -164,7 +164,10 @@ class StreamHandle[ModeT: Mode](Handle[ModeT]):
 
     @WriteMethod
     def acknowledge(self, group: bytes | str, *ids: bytes | str) -> Operation[int]:
-        """Marks entries as done; returns how many of them were pending."""
+        """Marks entries as done; returns how many of them were pending.
+
+        In a transaction, all must be pending, or the commit raises `NotPendingError`.
+        """
         return self._command(integer, b"XACK", encode("group", group), *encode_all("id", ids))
 
     @WriteMethod

@@ -13,6 +13,9 @@ A collection may be large, so it is not copied to the client. Its key is watched
 goes to the nodes. The nodes do not roll back a transaction if one command fails, so the client
 checks the type of a collection before writing to it. That check does not watch the key, or a
 transaction that adds to a busy queue would hardly ever succeed.
+
+A run that acknowledges stream entries commits only while they are pending, so that two consumers
+cannot both commit their results. Watching the stream would fail at any other consumer's read.
 """
 
 from collections.abc import Sequence
@@ -25,12 +28,19 @@ from quorate.client.core.clerk.arguments import encode, too_large
 from quorate.client.core.clerk.operations import Operation, set_command
 from quorate.client.core.clerk.pending import Pending
 from quorate.client.core.clerk.replies import UnexpectedReplyError, strings, value_or_none
-from quorate.client.core.errors import ClerkError, CommandError, PartlyExecutedError, error_of
+from quorate.client.core.errors import (
+    ClerkError,
+    CommandError,
+    NotPendingError,
+    PartlyExecutedError,
+    error_of,
+)
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.resp_client import ReceivedReply
 from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 
 _MISSING = b"none"  # the type name of a missing key
+_PENDING = b"QUORATE.PENDING"
 
 
 class Reading(msgspec.Struct, frozen=True):
@@ -72,6 +82,7 @@ class TransactionRun:
         self._readings: dict[bytes, Reading] = {}
         self._watched: dict[bytes, KeyTypes] = {}  # the keys that were read as collections
         self._commands: list[tuple[bytes, ...]] = []
+        self._guards: list[tuple[bytes, ...]] = []  # commands that may abort the commit
         self._writes: dict[bytes, _Write] = {}  # keys whose last write is a `put` or `delete`
         self._changes: list[_Change] = []
         self._written_types: dict[bytes, bytes] = {}  # key types after the commands so far
@@ -157,6 +168,8 @@ class TransactionRun:
         results: list[Result] = []
         self._changes.append(_Change(operation, len(self._commands), results))
         self._commands.append(operation.arguments)
+        if operation.arguments[0] == b"XACK":
+            self._guards.append((_PENDING, *operation.arguments[1:]))
         return Pending(results)
 
     def _known_type(self, key: bytes) -> bytes | None:
@@ -201,11 +214,23 @@ class TransactionRun:
         if not self._commands:
             return self.check()
         arguments = self._if_unchanged()
-        for command in self._commands:
+        for command in (*self._guards, *self._commands):
             arguments += [b"%d" % len(command), *command]
         if sum(map(len, arguments)) > LARGEST_REQUEST_BYTES:
             raise too_large("transaction", LARGEST_REQUEST_BYTES)
         return Operation(tuple(arguments), True, self._take_results)
+
+    def commit_after(self, error: CommandError) -> Operation[bool]:
+        """Returns another `commit` if the first needs a later feature level. Otherwise raises."""
+        _, is_not_pending, reason = str(error).partition("NOTPENDING ")
+        if is_not_pending:
+            raise NotPendingError(f"nothing was written, because {reason}") from None
+        if not str(error).startswith(f"ERR unknown command '{_PENDING.decode()}'"):
+            raise error
+        self._guards = []
+        commit = self.commit()
+        assert commit is not None
+        return commit
 
     def _if_unchanged(self) -> list[bytes]:
         """Returns the start of `QUORATE.EXEC`, which lists the keys that must be unchanged."""
@@ -219,8 +244,9 @@ class TransactionRun:
     def _take_results(self, reply: ReceivedReply) -> bool:
         if reply is None:
             return False
-        if not isinstance(reply, list) or len(reply) != len(self._commands):
+        if not isinstance(reply, list) or len(reply) != len(self._guards) + len(self._commands):
             raise UnexpectedReplyError("expected nil or the replies to the writes")
+        reply = reply[len(self._guards) :]
         failed = [
             (command, each)
             for command, each in zip(self._commands, reply, strict=True)

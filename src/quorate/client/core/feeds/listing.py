@@ -18,7 +18,7 @@ from quorate.client.core.feeds import commands
 from quorate.client.core.feeds.changes import Position
 from quorate.client.core.feeds.commands import UNREPORTED
 from quorate.client.core.feeds.reader import PAGE_ENTRIES, open_reader
-from quorate.client.core.feeds.values import ValueReader, apply_changes, read_in_parts
+from quorate.client.core.feeds.values import Strings, ValueReader, read_in_parts
 
 MAX_ATTEMPTS = 5
 """How many attempts a listing makes before it reports that it cannot keep up with the feed."""
@@ -33,7 +33,7 @@ class Listing(NamedTuple):
 
 def list_values(
     prefix: bytes, page_entries: int = PAGE_ENTRIES
-) -> Plan[tuple[dict[bytes, bytes], ValueReader]]:
+) -> Plan[tuple[Strings, ValueReader]]:
     """Returns the strings, and a reader at their position; raises like `open_reader`."""
     cause = None
     for _ in range(MAX_ATTEMPTS):
@@ -48,15 +48,15 @@ def list_values(
     ) from cause
 
 
-def _scan(prefix: bytes, reader: ValueReader) -> Plan[dict[bytes, bytes]]:
-    values: dict[bytes, bytes] = {}
+def _scan(prefix: bytes, reader: ValueReader) -> Plan[Strings]:
+    values = Strings()
     next_page: Operation[ScanPage[bytes]] | None = operations.scan(prefix)
     while next_page is not None:
         found: ScanPage[bytes] = yield next_page
         keys = [key for key in found.items if not key.startswith(UNREPORTED)]
-        values |= yield from read_in_parts(keys, commands.read_strings)
+        values.add_page(keys, (yield from read_in_parts(keys, commands.read_strings)))
         present = yield from reader.reader.present_position()
         while reader.position < present:
-            apply_changes(values, (yield from reader.read(0)))
+            values.apply((yield from reader.read(0)))
         next_page = found.following
     return values

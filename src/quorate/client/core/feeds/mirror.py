@@ -11,7 +11,7 @@ from quorate.client.core.errors import NoSuchFeedError, PositionTooOldError
 from quorate.client.core.feeds.changes import Change, Position
 from quorate.client.core.feeds.listing import list_values
 from quorate.client.core.feeds.reader import MAX_WAIT_S, PAGE_ENTRIES
-from quorate.client.core.feeds.values import ValueReader, apply_changes
+from quorate.client.core.feeds.values import Strings, ValueReader
 
 
 class MirrorUpdate(NamedTuple):
@@ -25,7 +25,7 @@ class MirrorUpdate(NamedTuple):
     """
 
     began_at: int
-    listed: dict[bytes, bytes] | None
+    listed: Strings | None
     changes: list[Change]
     reader: ValueReader
 
@@ -41,7 +41,7 @@ class MirrorState:
     """
 
     def __init__(self, prefix: bytes, page_entries: int = PAGE_ENTRIES) -> None:
-        self.values: dict[bytes, bytes] = {}
+        self.values = Strings()
         self.position = self._changed_at = Position(0, 0)
         self.stream = b""
         self.confirmed_at = 0
@@ -69,7 +69,7 @@ class MirrorState:
             self.values, self._changed_at = update.listed, self.position
             self._feed_end = update.began_at, self.position
         elif update.changes:
-            apply_changes(self.values, update.changes)
+            self.values.apply(update.changes)
             self._changed_at = update.changes[-1].position
         if self._feed_end is None and source.is_current:
             self._feed_end = update.began_at, source.position

@@ -22,8 +22,41 @@ MAX_BACKLOG = 100_000
 """How many changes may wait for the values of long strings."""
 
 
+class Strings(dict[bytes, bytes]):
+    """A copy of the string keys under a prefix.
+
+    Attributes:
+        other_keys: the keys under that prefix that hold another type.
+    """
+
+    def __init__(self) -> None:
+        self.other_keys: set[bytes] = set()
+
+    def add_page(self, keys: Iterable[bytes], found: dict[bytes, bytes]) -> None:
+        """Adds scanned keys, and the values of the strings among them."""
+        self.update(found)
+        self.other_keys |= {key for key in keys if key not in self}
+        self.other_keys.difference_update(found)
+
+    def apply(self, changes: Iterable[Change]) -> None:
+        """Applies what `ValueReader.read` has returned."""
+        for change in changes:
+            if change.key is None:
+                self.clear()
+                self.other_keys.clear()
+                continue
+            if change.value is None:
+                self.pop(change.key, None)
+            else:
+                self[change.key] = change.value
+            if change.type in {"string", "none"}:
+                self.other_keys.discard(change.key)
+            else:
+                self.other_keys.add(change.key)
+
+
 class ValueReader:
-    """Reads changes for `apply_changes`.
+    """Reads changes for `Strings.apply`.
 
     Attributes:
         reader: the source of the changes.
@@ -101,17 +134,6 @@ def _update_lacking(lacking: set[bytes], change: Change) -> None:
         lacking.add(change.key)
     else:
         lacking.discard(change.key)
-
-
-def apply_changes(values: dict[bytes, bytes], changes: Iterable[Change]) -> None:
-    """Updates a copy of the strings with what `ValueReader.read` has returned."""
-    for change in changes:
-        if change.key is None:
-            values.clear()
-        elif change.value is None:
-            values.pop(change.key, None)
-        else:
-            values[change.key] = change.value
 
 
 def read_in_parts[Found](

@@ -30,9 +30,10 @@ from quorate.kv.definitions.context import Context
 from quorate.kv.definitions.definition import Family, Returns
 from quorate.kv.definitions.parsing import parse_at_least, syntax_error
 from quorate.kv.definitions.syntax import as_keyword, parse_integer
-from quorate.kv.errors import RefusedError
+from quorate.kv.errors import PreconditionError, RefusedError
 from quorate.protocol.integers import MAX_INTEGER
-from quorate.protocol.replies import NULL_ARRAY, Reply
+from quorate.protocol.levels import Since
+from quorate.protocol.replies import NULL_ARRAY, OK, Reply
 from quorate.protocol.stream_ids import MIN_ID, format_id
 from quorate.slices import in_parts, pause_point
 
@@ -68,6 +69,26 @@ def xack(context: Context, key: bytes, name: bytes, *arguments: bytes) -> Reply:
             context.database.update(key, stream)
             return count
     return 0
+
+
+@_command(
+    "QUORATE.PENDING key group id [id ...]",
+    "write fast",
+    "Rolls its transaction back unless all these entries are pending. Needs the right to `XACK`.",
+    level=Since.PENDING_ENTRIES,
+)
+def require_pending(context: Context, key: bytes, name: bytes, *arguments: bytes) -> Reply:
+    stream = find_stream(context, key)
+    group = None if stream is None else stream.group(name)
+    for entry_id in parse_ids(context, arguments, _ACKNOWLEDGE_STEPS):
+        context.spend(_LOOKUP_STEPS)
+        if group is None or not group.is_pending(entry_id):
+            text = f"the entry {format_id(entry_id).decode()} is not pending"
+            raise PreconditionError(text, code="NOTPENDING")
+    return OK
+
+
+STREAM_PENDING.commands[b"QUORATE.PENDING"].rule_name = "xack"
 
 
 # ---------------------------------------------------------------------- XPENDING
