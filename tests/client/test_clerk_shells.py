@@ -207,7 +207,8 @@ def test_no_server_answers(make_clerk):
 def test_unknown_write_is_fenced(cluster, make_clerk):
     clerk = make_clerk(cluster.addresses)
     clerk.call("append", "k", "a")
-    cluster.on_request = lambda _, request: b"" if b"b" in request else None
+    held = []
+    cluster.on_request = lambda _, request: held.append(request) or b"" if b"b" in request else None
     began = time.perf_counter()
     with pytest.raises(OutcomeUnknownError):
         clerk.call("append", "k", "b", timeout=0.1)
@@ -215,7 +216,7 @@ def test_unknown_write_is_fenced(cluster, make_clerk):
     cluster.on_request = execute_all
     cluster.drop_connections()
     assert clerk.call("get", "k") == b"a"
-    assert cluster.execute([b"ONCE", b"1", b"2", b"1", b"APPEND", b"k", b"b"]) == b"-STALE\r\n"
+    assert cluster.execute(held[0]) == b"-STALE\r\n"
     assert clerk.call("append", "k", "c") == 2
 
 

@@ -24,12 +24,19 @@ OK = b"OK"
 IDENTITY = [b"own", b"1", 1, 0, []]
 
 
+class NoSkips(random.Random):
+    """Makes a Clerk number its writes 1, 2, 3, and so on."""
+
+    def randbytes(self, n):
+        return bytes(n)
+
+
 class ScriptedClerk:
     """One core and its clock, which stands still except in `wait`."""
 
-    def __init__(self, servers=SERVERS, settings=FIXED, login=()):
+    def __init__(self, servers=SERVERS, settings=FIXED, login=(), rng=None):
         self.outages = OutageWatch()
-        self.core = ClerkCore(servers, random.Random(1), settings, login, self.outages)
+        self.core = ClerkCore(servers, rng or NoSkips(1), settings, login, self.outages)
         self.now = 0
         self.connection = 0
         self.servers = {}
@@ -137,9 +144,9 @@ class ScriptedClerk:
         return self.reply(to.encode())
 
 
-def connected_clerk(settings=FIXED):
+def connected_clerk(settings=FIXED, rng=None):
     """Returns a Clerk that is connected to the leader, a:1, and has made one read (call 1)."""
-    clerk = ScriptedClerk(settings=settings)
+    clerk = ScriptedClerk(settings=settings, rng=rng)
     assert clerk.call(get("k")) == ["connect a:1"]
     assert clerk.connected() == ["> QUORATE.LEADER"]
     assert clerk.reply(b"a:1") == ["> GET k"]

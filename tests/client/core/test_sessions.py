@@ -1,10 +1,13 @@
 """How a Clerk numbers its writes in sessions, and what it does when one is refused."""
 
+import random
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.client.core.scripted_clerk import (
     OK,
+    NoSkips,
     clerk_with_resent_write,
     clerk_with_session,
     connected_clerk,
@@ -18,6 +21,7 @@ from quorate.client.core.errors import (
     SessionExpiredError,
     TooManySessionsError,
 )
+from quorate.client.core.numbering import MAX_SEQ
 from quorate.protocol.replies import ErrorReply
 
 # --------------------------------------------------------------------- numbers and sessions
@@ -37,6 +41,40 @@ def test_first_write_opens_session():
     assert clerk.reply(OK, 2) == ["2 = None", "3 = 2"]
     assert clerk.call(delete("k")) == ["> ONCE 7 3 2 DEL k"]
     assert clerk.reply(1) == ["4 = True"]
+
+
+def numbers_in(line):
+    seq, acked = line.split()[3:5]
+    return int(seq), int(acked)
+
+
+def test_clones_give_their_writes_different_numbers():
+    """The second clone got the stored reply to the first clone's write."""
+    firsts = set()
+    for seed in (1, 2):
+        clerk = connected_clerk(rng=(rng := random.Random(0)))
+        clerk.call(put("k", "v"))
+        clerk.reply(7)
+        clerk.reply(OK)
+        rng.seed(seed)
+        lines = clerk.call(append("k", "x")) + clerk.call(append("k", "x"))
+        (seq, acked), second = map(numbers_in, lines)
+        assert (acked, second) == (seq - 1, (seq + 1, acked))  # both are within the window
+        firsts.add(seq)
+    assert len(firsts) == 2
+
+
+def test_session_is_replaced_before_its_numbers_run_out():
+    class LongSkips(random.Random):
+        def randbytes(self, _):
+            return MAX_SEQ.to_bytes(8)
+
+    clerk = connected_clerk(rng=LongSkips(0))
+    clerk.call(put("k", "v"))
+    clerk.reply(7)
+    assert clerk.call(put("k", "w"))[0].startswith("> ONCE 7 ")
+    clerk.reply(OK, OK)
+    assert clerk.call(put("k", "x")) == ["> QUORATE.SESSION"]
 
 
 def test_lost_session_request():
@@ -101,7 +139,7 @@ def test_acked_agrees_with_plain_twin(window, choices):
             session.settle(seq)
             settled.add(seq)
         elif session.has_room:
-            taken.append(session.take_number())
+            taken.append(session.take_number(NoSkips()))
         acked = next(seq for seq in range(len(taken) + 1) if seq + 1 not in settled)
         assert session.acked == acked
         assert session.has_room == (len(taken) < acked + window)
@@ -198,6 +236,16 @@ def test_misused_session(code):
     clerk.call(append("k", "x"))
     assert clerk.refuse(code)[-1] == "3 = SessionMisusedError"
     assert isinstance(clerk.errors[3], OutcomeUnknownError)
+    clerk.call(append("k", "y"))  # a clone of the process may be using session 7
+    assert clerk.wait() == ["> QUORATE.SESSION"]
+
+
+def test_abandoned_write_that_its_fence_has_overtaken_keeps_the_session():
+    clerk = clerk_with_session()
+    clerk.call(append("k", "x"))
+    clerk.abandon(3)
+    clerk.reply(ErrorReply("STALE"), ErrorReply("STALE"))
+    assert clerk.call(put("k", "w")) == ["> ONCE 7 3 2 SET k w"]
 
 
 def test_window_refusal_pauses_writes():

@@ -70,7 +70,7 @@ class ClerkCore:
         servers: the node addresses, as `parse_servers` returns them. The Clerk also connects to a
             leader that is not listed, and replaces the list with the members that the nodes report.
             If this is a `Route`, it also supplies `settings`, `login` and `outages`.
-        rng: the source of the jitter in the backoff.
+        rng: the source of the jitter in the backoff, and of the skips in `numbering`.
         settings: limits and timeouts.
         login: the `AUTH` command that starts each connection; empty for none.
         outages: where failures are reported. The driver logs the resulting warnings.
@@ -99,7 +99,7 @@ class ClerkCore:
         self._max_calls = settings.max_calls
         self._connections = ServerConnections(route, rng)
         self._outages = route.cluster.outages
-        self._writes = Writes(settings.window, write_backoff)
+        self._writes = Writes(settings.window, write_backoff, rng)
         self._unsent_reads: OrderedDict[Ticket, ReadCall] = OrderedDict()
         self._calls: dict[Ticket, ReadCall | WriteCall] = {}
         self._background: dict[Ticket, WriteCall] = {}  # pops and put-backs without a caller

@@ -4,12 +4,14 @@ Request objects are mutable and compared by identity. A `ReadCall` or `WriteCall
 application call from start to finish, including all retries.
 """
 
+import random
 from typing import Any
 
 import msgspec
 
 from quorate.client.core.clerk.operations import Operation
 from quorate.client.core.engine.interface import Arguments, Ticket
+from quorate.client.core.numbering import MAX_SEQ, numbers_to_skip
 
 _RESERVED_DIVISOR = 8
 
@@ -44,9 +46,16 @@ class ClerkSession:
         """Whether the rest of the window is kept for leases, since a slow write may block it."""
         return self._last >= self.acked + self._window - self._window // _RESERVED_DIVISOR
 
-    def take_number(self) -> int:
-        """Returns the next number: 1, 2, 3, and so on."""
+    @property
+    def is_used_up(self) -> bool:
+        """Whether its numbers are running out, and all of them are settled."""
+        return self.acked == self._last > MAX_SEQ
+
+    def take_number(self, rng: random.Random) -> int:
+        """Returns the next number. If all are settled, it skips some first (see `numbering`)."""
         assert self.has_room, "the window is checked first"
+        if self.acked == self._last:
+            self.acked = self._last = self._last + numbers_to_skip(rng)
         self._last += 1
         return self._last
 

@@ -13,6 +13,7 @@ This module does not know about connections. It returns requests, and `ClerkCore
 replies or a lost connection.
 """
 
+import random
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
@@ -64,13 +65,15 @@ class Writes:
     Args:
         window: the session's window; see `ClerkSession`.
         backoff: the delays after an error that every node would return.
+        rng: decides which numbers are skipped.
     """
 
-    def __init__(self, window: int, backoff: Backoff) -> None:
+    def __init__(self, window: int, backoff: Backoff, rng: random.Random) -> None:
         self._window = window
         self._load = WriteWindow(MIN_IN_FLIGHT)
         self._in_flight = 0  # includes abandoned writes, which still cost the cluster time
         self._backoff = backoff
+        self._rng = rng
         self._session: ClerkSession | None = None
         self._is_opening_session = False
         self._has_too_many_sessions = False  # the cluster has rejected a new session
@@ -150,7 +153,7 @@ class Writes:
         ):
             _, write = self._unnumbered.popitem(last=False)
             write.session = session
-            write.seq = session.take_number()
+            write.seq = session.take_number(self._rng)
         else:
             return None
         if not write.in_doubt:
@@ -190,6 +193,8 @@ class Writes:
         write.in_doubt = False  # no earlier attempt with this number can execute it again
         if not write.has_ended:
             self._end(write)
+        if self._session is not None and self._session.is_used_up and self._fence is None:
+            self._session = None
 
     def refused(self, write: WriteCall, refusal: ErrorReply, now: int) -> FailedWrites:
         """Handles an error reply to a write."""
@@ -214,6 +219,8 @@ class Writes:
         if meaning in {Meaning.INVALID, Meaning.SESSION_MISUSED}:
             failed.append((write, self._final_error(write, refusal)))
             self._end(write)
+            if meaning is Meaning.SESSION_MISUSED:  # a clone has overtaken this process
+                failed += self._session_expired(write.session, now)
         else:
             failed += self._send_again(write)
         return failed

@@ -46,7 +46,7 @@ class BatchSession(msgspec.Struct):
             digits.
         token: a random number, needed because a cluster that is bootstrapped again reuses the ids.
         used_at: when the session's last batch started, in microseconds.
-        next_seq: the sequence number for the next command.
+        next_seq: the lowest sequence number that no batch has used or skipped.
         is_lent: whether a batch is using the session.
         has_doubt: whether a write that its caller has stopped waiting for may still be executed.
     """

@@ -36,6 +36,7 @@ from quorate.client.core.errors import (
     is_slow_write,
     meaning_of,
 )
+from quorate.client.core.numbering import MAX_SEQ, numbers_to_skip
 from quorate.client.core.pipelines.errors import ClusterMovedError, NoRouteError
 from quorate.client.core.pipelines.queues import LinkQueue, LinkQueues
 from quorate.client.core.pipelines.replies import RawReply, value_of
@@ -91,7 +92,8 @@ class MergedBatch:
         for request in self.requests:
             request.move_to(stage)
 
-    def take_numbers(self) -> None:
+    def take_numbers(self, rng: random.Random) -> None:
+        self.session.next_seq += numbers_to_skip(rng)
         self.seq = self.session.next_seq
         for request in self.requests:
             assert request.stage == LinkStage.BATCHED, "rule 1"
@@ -153,7 +155,7 @@ class LinkBatches:
                 session.used_at, session.is_lent = now, True
                 batch = MergedBatch(requests, work, queue, session, lender)
                 batch.move_to(LinkStage.BATCHED)
-                batch.take_numbers()
+                batch.take_numbers(self._rng)
                 self._batches.append(batch)
         for batch in self._batches:
             is_unsent = batch.stage in (LinkStage.BATCHED, LinkStage.IN_DOUBT)
@@ -253,6 +255,9 @@ class LinkBatches:
         is_unclear = meaning is Meaning.UNKNOWN or meaning is Meaning.SESSION_MISUSED
         is_in_doubt = batch.is_in_doubt or is_executed or is_unclear
         batch.move_to(LinkStage.IN_DOUBT if is_in_doubt else LinkStage.BATCHED)
+        if meaning is Meaning.SESSION_MISUSED:  # a clone uses it, and has the idle sessions too
+            batch.lender.clear()
+            batch.lender = IdleSessions()
         match meaning:
             case Meaning.TRY_LATER if is_slow_write(refusal):
                 self._returned(batch, refusal.text.rpartition(" ")[2], now)
@@ -297,7 +302,7 @@ class LinkBatches:
             for request, is_first in leaving:
                 self._queue_again(request, is_first=is_first)
             batch.requests = [each for each in batch.requests if each.stage == LinkStage.BATCHED]
-            batch.take_numbers()
+            batch.take_numbers(self._rng)
         (self._review if batch.requests else self._end_batch)(batch)
         self._queues.note_returned(queue, costs, now)
 
@@ -429,4 +434,5 @@ class LinkBatches:
         self._batches.remove(batch)
         batch.queue.count(batches=-1, work=-batch.work)
         batch.session.is_lent = False
-        batch.lender.append(batch.session)
+        if batch.session.next_seq <= MAX_SEQ:
+            batch.lender.append(batch.session)
