@@ -5,7 +5,7 @@
 
 const { randomUUID } = require("node:crypto");
 const { once } = require("node:events");
-const { readFileSync } = require("node:fs");
+const { closeSync, openSync, readFileSync, readSync } = require("node:fs");
 const { setTimeout: sleep } = require("node:timers/promises");
 const Redis = require("ioredis");
 
@@ -18,9 +18,19 @@ const TRY_AGAIN = /^(UNKNOWN|NOTEXECUTED|NOTLEADER|UNAVAILABLE) /;
 // Waits for `ms`, or until the signal aborts.
 const pause = (ms, signal) => sleep(ms, null, { signal }).catch(() => {});
 
+// Asks the kernel, because the clones of a virtual machine share the state of `node:crypto`.
+function randomSerial() {
+  const serial = new BigUint64Array(1);
+  const file = openSync("/dev/urandom");
+  readSync(file, serial);
+  closeSync(file);
+  return serial[0];
+}
+
 // One attempt to get, hold and release a lock.
 class Contender {
   #client = randomUUID();
+  #id = `${this.#client}:${randomSerial()}`;
   #keys;
   #addresses;
   #connections = null;
@@ -75,7 +85,7 @@ class Contender {
 
   // Every script call is safe to retry, so this tries one node after another until `stop` aborts.
   async #call(action, stop) {
-    const request = [...this.#keys, action, `${this.#client}:1`, TTL_MS, 1];
+    const request = [...this.#keys, action, this.#id, TTL_MS, 1];
     while (!stop?.aborted) {
       try {
         if (!this.#connections) await this.#connect();

@@ -1,5 +1,7 @@
 """`LeaseKeeper` with a state machine. The tests decide when a call is executed and answered."""
 
+import random
+
 import pytest
 from tests.kv.server import START_MS, Server
 
@@ -29,9 +31,9 @@ SECOND = 1_000_000
 class Client:
     """A keeper with leases of 9 s. It holds back its calls until `settle` or `execute`."""
 
-    def __init__(self, server, name):
+    def __init__(self, server, name, seed=0):
         self.server = server
-        self.keeper = LeaseKeeper(name)
+        self.keeper = LeaseKeeper(name, random.Random(seed))
         self.calls = []
         self.events = []
         self.subscriptions = 0
@@ -124,6 +126,22 @@ def failure_of(client):
     (event,) = client.take_events()
     assert isinstance(event, NotAcquired | Released)
     return event.error
+
+
+@pytest.mark.usefixtures("holder")
+def test_clone_of_a_client_waits_for_its_turn(server):
+    """Both clones had the same contender, so both held the lock with the same token."""
+    clone = Client(server, b"ann", seed=1)
+    clone.acquire()
+    assert clone.take_events() == []
+
+
+@pytest.mark.usefixtures("holder")
+@pytest.mark.parametrize("serial", [b"0", b"1", b"2", pytest.param(b"9" * 5000, id="huge")])
+def test_grant_with_a_guessed_serial_is_ignored(bob, serial):
+    bob.acquire()
+    bob.keeper.notified(b"%d bob:%b" % (2**62, serial), bob.now)
+    assert bob.take_events() == []
 
 
 @pytest.mark.usefixtures("holder")

@@ -202,7 +202,7 @@ class _KeeperCore(CoreGroup):
         self.closes_at: int | None = None
         """When the core stops waiting for the releases; None before `leave_all`."""
         self._client_id = _new_client_id()
-        self._keeper = LeaseKeeper(self._client_id)
+        self._keeper = LeaseKeeper(self._client_id, random.SystemRandom())
         self._listeners: dict[Contender, _Listener] = {}
         self._calls: dict[Ticket, LockCall] = {}
         self._subscription: tuple[SubscriberCore, SubscriberRequest] | None = None

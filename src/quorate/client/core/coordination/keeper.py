@@ -22,8 +22,13 @@ Three rules ensure that two holders never overlap:
    ends.
 3. A grant message counts only if its token is greater than the token in the last `waiting` reply.
    An older grant may have expired before the waiter rejoined the queue.
+
+Each contender's id contains a random serial number. The clones of a virtual machine, which share
+their client id, therefore contend separately. And a user who may only publish cannot forge a grant,
+because the message must name the contender.
 """
 
+import random
 from typing import Any
 
 import msgspec
@@ -53,6 +58,7 @@ from quorate.client.core.errors import (
 )
 
 MAX_CONTENDERS = 16_384
+SERIAL_DIGITS = 18
 RENEWALS_PER_LEASE = 3
 RETRIES_PER_LEASE = 20
 """A failed call is retried after the lease duration divided by this number."""
@@ -125,16 +131,17 @@ class LeaseKeeper:
     """The contenders of one client.
 
     Args:
-        client_id: a name that no other client ever has, without a colon or a space.
+        client_id: a name that only this client and its clones have, without a colon or a space.
+        rng: the source of the serial numbers, which others must not be able to predict.
 
     Attributes:
         channel: where the cluster announces the grants to this client.
     """
 
-    def __init__(self, client_id: bytes) -> None:
+    def __init__(self, client_id: bytes, rng: random.Random) -> None:
         self.channel = grants_channel(client_id)
         self._client_id = client_id
-        self._last_serial = 0
+        self._rng = rng
         self._contenders: dict[int, Contender] = {}  # unfinished contenders, by serial number
         self._timers = DeadlineHeap()
         self._ready = KeeperReady()
@@ -167,8 +174,7 @@ class LeaseKeeper:
             error = TooManyCallsError(f"this Clerk holds or awaits {MAX_CONTENDERS} locks")
             self._refuse(contender, error)
             return
-        self._last_serial += 1
-        contender.id = b"%b:%d" % (self._client_id, self._last_serial)
+        contender.id = b"%b:%d" % (self._client_id, self._rng.randrange(1, 10**SERIAL_DIGITS))
         if contender.terms.value is not None:
             contender.id += b" " + contender.terms.value
         contender.state = ContenderState.JOINING
@@ -421,7 +427,7 @@ def cancelled_error(terms: LockTerms) -> NotExecutedError:
 def _serial_in(contender_id: bytes) -> int:
     """Returns the number in `CLIENT:SERIAL VALUE`; 0 if there is none."""
     serial = contender_id.partition(b" ")[0].partition(b":")[2]
-    return int(serial) if serial.isdigit() else 0
+    return int(serial) if serial.isdigit() and len(serial) <= SERIAL_DIGITS else 0
 
 
 def _is_over(contender: Contender, now: int) -> bool:

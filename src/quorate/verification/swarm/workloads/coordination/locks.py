@@ -12,6 +12,7 @@ Unless the run `has_good_clocks`, leases can expire early. Such a run does not c
 holders or the order of waiters.
 """
 
+import random
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
@@ -170,7 +171,7 @@ class _SimulatedKeeper:
         on_event: Callable[[LockEvent], None],
         on_result: Callable[[LockCall, _LockResult], None],
     ) -> None:
-        self._keeper = LeaseKeeper(client_id)
+        self._keeper = LeaseKeeper(client_id, random.Random(client_id))
         self._clerk = clerk
         self._process = clerk.process
         self._on_event = on_event
