@@ -2,8 +2,11 @@
 
 Each compiled module is stored next to its source file, and Python prefers the compiled one. The
 source is used instead if `QUORATE_COMPILE` is 0, or if the source has changed since `make compile`.
+A sub-interpreter, such as mod_wsgi creates, also uses the source: mypyc keeps a module's state in C
+variables, and its classes get the main interpreter's objects.
 """
 
+import _thread
 import json
 import os
 import sys
@@ -50,6 +53,8 @@ def reason_not_to_load(binary: Path) -> str:
         return HOW_TO_COMPILE
     if os.environ.get(COMPILE_VARIABLE) == "0":
         return f"{COMPILE_VARIABLE} is 0"
+    if not _thread._is_main_interpreter():  # type: ignore[attr-defined]  # noqa: SLF001 - no imports
+        return "this is a sub-interpreter; with mod_wsgi, set `WSGIApplicationGroup %{GLOBAL}`"
     if _is_outdated(binary.parent):
         return "its source has changed, so run `make compile` again"
     return ""

@@ -65,6 +65,19 @@ def test_the_variable_chooses_the_source():
 
 
 @pytest.mark.compiled
+@pytest.mark.parametrize("before", ["", "import quorate.client.clerk.blocking"])
+def test_a_sub_interpreter_runs_the_source(before):
+    """Under mod_wsgi, importing a compiled client raised a `TypeError`."""
+    host = f"""{before}
+import _interpreters, sys
+failure = _interpreters.exec(_interpreters.create("legacy"), sys.argv[1])
+assert failure is None, failure.formatted
+"""
+    inside = f"from quorate import Clerk, Redis{LOADED}import sys; sys.stdout.flush()"
+    assert output(host, inside).startswith("interpreted .py")
+
+
+@pytest.mark.compiled
 @pytest.mark.parametrize("changed", ["kv/machine.py", "compiled.json"])
 def test_the_source_runs_after_a_change(tmp_path, changed):
     shutil.copytree(ROOT / "src/quorate", tmp_path / "quorate")
