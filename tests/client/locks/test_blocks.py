@@ -5,7 +5,10 @@ A block used to be identified by its thread or task. So it kept its slot, or fre
 
 import asyncio
 import contextlib
+import inspect
+import itertools
 import logging
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -13,7 +16,7 @@ import pytest
 from tests.support.eventually import HANG_S, eventually
 from tests.support.interrupts import interrupted_runs
 
-from quorate import AsyncClerk, Clerk, LockLostError, LockTimeoutError
+from quorate import AsyncClerk, Clerk, Lock, LockLostError, LockTimeoutError
 
 pytestmark = [pytest.mark.processes, pytest.mark.both_builds]
 
@@ -203,3 +206,62 @@ def test_interrupt_at_either_end_of_a_block_frees_the_lock(clerk, key):
         other.start()
         other.join(HANG_S)
         assert not other.is_alive()
+
+
+@contextlib.contextmanager
+def interrupt_at_call(number):
+    """Raises at the first instruction of a Python function, where signal handlers run too."""
+    calls = itertools.count()
+
+    def interrupt(frame, event, _argument):
+        if event == "call" and frame.f_code.co_filename == module and next(calls) == number:
+            raise InterruptedError
+
+    module = inspect.getfile(Lock)
+    try:
+        yield lambda: sys.setprofile(interrupt)
+    finally:
+        sys.setprofile(None)
+
+
+@pytest.mark.parametrize("acquires_again", [False, True])
+@pytest.mark.parametrize("fails", [False, True])
+def test_signal_at_the_start_of_exit_frees_the_lock(clerk, key, fails, acquires_again):
+    """A signal during the block's last operation left a lease that was renewed for ever."""
+    lock = clerk.election(key, ttl=HOUR).lead("me")
+
+    def use(arm):
+        with lock:
+            if acquires_again:
+                lock.release()
+                lock.acquire()
+            arm()
+            if fails:
+                raise KeyError
+
+    with pytest.raises(InterruptedError) as kept, interrupt_at_call(0) as arm:
+        use(arm)
+    lock.acquire(timeout=HANG_S).release()
+    assert kept.tb  # as in a notebook, the traceback still has the frames
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.parametrize("number", range(5))
+async def test_signal_at_the_end_of_an_async_block_frees_the_lock(one_node, key, number):
+    async with AsyncClerk(one_node.servers) as clerk:
+        lock = clerk.lock(key, ttl=HOUR)
+        with pytest.raises(InterruptedError) as kept, interrupt_at_call(number) as arm:
+            async with lock:
+                arm()
+        await (await lock.acquire(timeout=HANG_S)).release()
+        assert kept.tb
+
+
+def test_dropped_exit_releases_nothing_outside_a_with_statement(clerk, key):
+    lock = clerk.lock(key)
+    with contextlib.ExitStack() as stack:
+        held = stack.enter_context(lock)
+        stack.pop_all()
+    clerk.transaction(lambda t: t.require(held))
+    lock.__exit__(None, None, None)
+    assert not held.is_held

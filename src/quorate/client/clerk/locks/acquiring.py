@@ -7,6 +7,10 @@ Many contenders may share one object, and each has its own token and lease. So t
 block must release the contender that its start created. The thread or task cannot tell which one
 that is, because a generator may continue in another. Instead, each block gets an `__exit__` of its
 own (`_ExitPerBlock`). Only `release()` and explicit calls of `__exit__` rely on their `_Owner`.
+
+A signal handler may raise at the first instruction of `__exit__`, which no `try` can cover. That is
+likely, because a signal that arrives during the block's last operation is handled there. So the
+block of a `with` statement also ends when the statement drops its `__exit__` (`_Block.guard`).
 """
 
 # The signatures follow `threading.Lock`. A lock and its held lock form one mechanism, so this
@@ -16,6 +20,7 @@ own (`_ExitPerBlock`). Only `release()` and explicit calls of `__exit__` rely on
 import asyncio
 import contextlib
 import inspect
+import opcode
 import sys
 import threading
 import weakref
@@ -63,6 +68,22 @@ class _Block:
     """A `with` block. It exists as long as its `__exit__` does."""
 
     held: Any = None
+    guard: weakref.ref[Any] | None = None
+    """Refers to what a `with` statement has yet to run: `__exit__`, or the coroutine of
+    `__aexit__`. Its callback ends the block. A completed exit removes the guard, because a signal's
+    exception would be lost in the callback. Other callers get no guard, because they may drop
+    `__exit__` and release later, as after `ExitStack.pop_all`.
+    """
+
+    def start_exit(self, method: Callable[..., object], *error: object) -> object:
+        """Calls `__aexit__`, and moves the guard to the coroutine, which outlives the call."""
+        coroutine = method(*error)
+        if self.guard is not None:
+            self.guard = weakref.ref(coroutine, self.guard.__callback__)
+        return coroutine
+
+
+_WITH_LOOKUP = opcode.opmap["LOAD_SPECIAL"]
 
 
 _starting: weakref.WeakValueDictionary[object, _Block] = weakref.WeakValueDictionary()
@@ -80,8 +101,14 @@ class _ExitPerBlock:
         self._method = method
 
     def __get__(self, lock: object, kind: type | None = None) -> Callable[..., object]:
-        block = _starting[_key_of(sys._getframe().f_back)] = _Block()
-        return partial(self._method.__get__(lock, kind), block=block)
+        frame = sys._getframe().f_back
+        block = _starting[_key_of(frame)] = _Block()
+        bound = partial(self._method.__get__(lock, kind), block=block)
+        if frame is not None and frame.f_code.co_code[frame.f_lasti] == _WITH_LOOKUP:
+            if isinstance(lock, AsyncLock):
+                bound = partial(block.start_exit, bound)
+            block.guard = weakref.ref(bound)
+        return bound
 
 
 class _BaseLock[Held: BaseHeldLock, Keeper: KeeperThread | AsyncKeeper]:
@@ -155,7 +182,15 @@ class _BaseLock[Held: BaseHeldLock, Keeper: KeeperThread | AsyncKeeper]:
         block = _starting.pop(_key_of(frame), None) or _Block()
         block.held = held
         self._entered[held] = caller, weakref.ref(block)
+        if block.guard is not None:
+            block.guard = weakref.ref(block.guard(), lambda _: self._abandon_block(held, caller))
         return held
+
+    def _abandon_block(self, held: Held, caller: _Owner) -> None:
+        """Releases the lock of a block whose exit has not completed, without waiting."""
+        if held in self._entered:
+            self._leave(self._successor_of(held, caller))
+        self._leave(held)
 
     def _end_block(self, block: _Block | None, caller: _Owner) -> Held:
         """Forgets a block, and returns the held lock to release.
@@ -169,8 +204,12 @@ class _BaseLock[Held: BaseHeldLock, Keeper: KeeperThread | AsyncKeeper]:
             if not (unbound := {each: owner for each, (owner, ref) in entered if ref() is None}):
                 raise RuntimeError(f"no `with` block has entered {self._terms}")
             held = next(iter(caller.own(unbound) or unbound))
+        return self._successor_of(held, caller)
+
+    def _successor_of(self, held: Held, caller: _Owner) -> Held:
+        """Returns a block's lock, which it may have acquired again, as `Condition.wait` does."""
         again = [each for each in caller.own(self._granted()) if each not in self._entered]
-        return again[0] if again and held._is_released else held  # as after `Condition.wait`
+        return again[0] if again and held._is_released else held
 
 
 class Lock(_BaseLock[HeldLock, KeeperThread]):
@@ -246,6 +285,8 @@ class Lock(_BaseLock[HeldLock, KeeperThread]):
             if block and block.held:
                 self._leave(block.held)
             raise
+        if block:
+            block.guard = None
 
     if not TYPE_CHECKING:
         __exit__ = _ExitPerBlock(__exit__)
@@ -283,7 +324,12 @@ class AsyncLock(_BaseLock[AsyncHeldLock, AsyncKeeper]):
         return self._to_release(_task()).release()
 
     async def __aenter__(self) -> AsyncHeldLock:
-        return self._start_block(await self.acquire(), _task(), sys._getframe().f_back)
+        held = await self.acquire()
+        try:
+            return self._start_block(held, _task(), sys._getframe().f_back)
+        except BaseException:  # a signal; no `__aexit__` follows
+            self._leave(held)
+            raise
 
     async def __aexit__(
         self,
@@ -295,6 +341,8 @@ class AsyncLock(_BaseLock[AsyncHeldLock, AsyncKeeper]):
     ) -> None:
         with _noting_failed_release(body_error):
             await self._end_block(block, _task()).release()
+        if block:
+            block.guard = None
 
     if not TYPE_CHECKING:
         __aexit__ = _ExitPerBlock(__aexit__)

@@ -274,8 +274,10 @@ class AsyncHeldLock(BaseHeldLock):
         If the call is cancelled, the release continues in the background.
         """
         self._keeper.enter_loop()  # first, so that nothing has changed if this raises
-        was_held = self._begin_release()
-        self._keeper.release(self._contender)
+        try:
+            was_held = self._begin_release()
+        finally:  # as in `HeldLock`
+            self._keeper.release(self._contender)
         if was_held:
             await self._wait_until(lambda: self._is_ended)
         self._finish_release()
