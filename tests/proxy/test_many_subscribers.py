@@ -5,7 +5,7 @@ from collections import Counter
 
 import msgspec
 import pytest
-from tests.proxy.rig import Rig
+from tests.proxy.rig import Direct, Rig, inline
 
 from quorate.client.core.engine.heartbeats import FEW
 from quorate.kv.errors import RefusedError
@@ -237,6 +237,19 @@ def test_connected_subscribers_are_counted_once(fail):
 
 def count(rig):
     return rig.cluster.call(rig.leader, "PUBSUB", "NUMSUB", "news")[1]
+
+
+@pytest.mark.parametrize("deed", ["UNFOLLOW", "higher serial"])
+def test_clone_with_the_same_name_takes_no_messages_away(deed):
+    rig = Rig(3)
+    (original,) = subscribe(rig, 1)
+    name = original.client.pin.core.subscriptions.farewell[1].decode()
+    script = f"QUORATE.UNFOLLOW {name}"
+    if deed != "UNFOLLOW":
+        script = f"QUORATE.FOLLOW; QUORATE.SUBSCRIBER {name} {2**40}; SUBSCRIBE news; UNSUBSCRIBE"
+    Direct(rig, inline(script))
+    rig.run(0.5)
+    assert_all_get_a_message(rig, [original])
 
 
 def test_subscriber_that_leaves_is_not_counted():

@@ -293,6 +293,7 @@ class KeyValueMachine:
         named = self._keyspace.named_subscribers
         for name in [*named.by_name]:
             named.forget(name)
+        named.take_displaced()
         for node in [*named.since]:
             named.drop(node, index=0)
         for node in [*self._keyspace.subscribers.nodes]:

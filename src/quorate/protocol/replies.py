@@ -74,3 +74,5 @@ NULL_ARRAY = NullArray()
 
 UNDONE = "Transaction discarded because of: "
 """The prefix of the error text for a transaction that was rolled back."""
+NAME_TAKEN = "another subscriber has this name"
+"""The error text after which a subscriber resumes under a new name."""

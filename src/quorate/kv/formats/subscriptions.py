@@ -167,9 +167,10 @@ def _count(write: CountSubscribers, keyspace: Keyspace, level: int) -> int:
                 named.join(each.name, each.serial, each.topic, node=node, index=index)
         rows += len(write.changes) + sum([1 + named.forget(name) for name in write.gone])
     exceeded = limit if reserve and table.size > limit else 0
+    since, displaced = _since(node, keyspace), (*keyspace.named_subscribers.take_displaced(),)
     keyspace.events.add(
         SubscribersCounted(
-            node, _since(node, keyspace), dropped > 0, write.token, frozenset(refused), exceeded
+            node, since, dropped > 0, write.token, frozenset(refused), exceeded, displaced
         )
     )
     return rows + len(write.counts)

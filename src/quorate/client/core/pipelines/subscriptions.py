@@ -23,7 +23,7 @@ from quorate.client.core.engine.heartbeats import Heartbeat, SharedHeartbeats
 from quorate.client.core.errors import Meaning, is_busy, meaning_of
 from quorate.client.core.pipelines.replies import RawReply, value_of
 from quorate.client.core.pipelines.requests import Words
-from quorate.protocol.replies import ErrorReply
+from quorate.protocol.replies import NAME_TAKEN, ErrorReply
 from quorate.protocol.sentinel import EVENT_CHANNELS
 
 PROMPT_US = 250_000
@@ -69,11 +69,15 @@ class Subscriptions:
         self._count = 0
         self._change: Words = []  # the command of the last confirmation
         self._confirmed = 0  # how many of its names are confirmed, while others are not
-        self._name = rng.randbytes(12).hex().encode()
+        self._rng = rng
+        self._name = self._draw_name()
         self._serial = 0  # grows with each connection, so that the cluster knows the latest
         self._is_renewed = False  # whether the node has accepted `_SUBSCRIBER`
         self._unsent = [OwnCommand([_FOLLOW]), OwnCommand([_SUBSCRIBER, self._name, b"0"])]
         self._moving_commands = 0  # the unanswered commands that restore `names` on a node
+
+    def _draw_name(self) -> bytes:
+        return self._rng.randbytes(12).hex().encode()
 
     @property
     def is_subscribed(self) -> bool:
@@ -188,7 +192,9 @@ class Subscriptions:
     def note_refusal(self, connection: int, error: ErrorReply, now: int) -> None:
         """Fails the connection. Gives the position up once no node can resume from it."""
         self._connections.request_refused(connection, error, now)
-        if error.code == "GAP" or not is_outage(error):
+        if error.text == NAME_TAKEN:
+            self._name = self._draw_name()
+        elif error.code == "GAP" or not is_outage(error):
             had_all_turns = self._connections.avoid_node(connection, now)
             self._position = None if had_all_turns else self._position
 
@@ -198,7 +204,8 @@ class Subscriptions:
         A partly confirmed command loses its confirmed names, so that the owner can send it again.
         """
         del self._change[1 : 1 + self._confirmed]
-        self._confirmed, self._serial, self._is_renewed = 0, self._serial + 1, False
+        self._confirmed, self._is_renewed = 0, False
+        self._serial += self._rng.randrange(1, 2**32)  # the clones of a machine must differ
         self.heartbeat.note_failure(now)
         commands: list[Words] = []
         for kind, subscribed in self.names.items():

@@ -7,6 +7,10 @@ its connections, and only the connection with the highest *serial* may change th
 A subscription is *held* by the node of that connection. When the subscriber turns up elsewhere, or
 its node's rows are dropped, the subscription is *moving* until a node holds it again. It counts in
 both states. The leader ends the moving subscriptions that do not arrive.
+
+A connection that loses the record is *displaced*, and its node must close it, because it may miss
+messages from then on. Its client has usually left it. But a virtual machine may have been cloned,
+and then two clients have the same name.
 """
 
 from typing import Final
@@ -46,6 +50,12 @@ class NamedSubscribers:
         move. It is missing only if no subscription is moving.
         """
         self._table = table
+        self._displaced: list[tuple[bytes, int]] = []
+
+    def take_displaced(self) -> list[tuple[bytes, int]]:
+        """Returns the name and the serial of each connection that was displaced just now."""
+        displaced, self._displaced = self._displaced, []
+        return displaced
 
     def growth(self, name: bytes, topic: bytes) -> int:
         """Returns by how many bytes `join` would enlarge the table."""
@@ -57,8 +67,10 @@ class NamedSubscribers:
 
     def join(self, name: bytes, serial: int, topic: bytes, *, node: int, index: int) -> None:
         known = self.by_name.get(name)
-        if known is not None and serial < known.serial:
-            return
+        if known is not None and serial != known.serial:
+            self._displaced.append((name, min(serial, known.serial)))
+            if serial < known.serial:
+                return
         if known is not None and (serial, node) != (known.serial, known.node):
             if known.node == NAMED or NAMED not in self.since:
                 self.since[NAMED] = index
@@ -86,7 +98,10 @@ class NamedSubscribers:
     def forget(self, name: bytes) -> int:
         """Ends a subscriber's subscriptions, with pause points; returns how many there were."""
         known = self.by_name.get(name)
-        return 0 if known is None else self._remove(known, [*known.topics])
+        if known is None:
+            return 0
+        self._displaced.append((name, known.serial))
+        return self._remove(known, [*known.topics])
 
     def drop(self, node: int, *, index: int) -> int:
         """Lets a node's subscriptions move, or ends those that move if the node is `NAMED`.

@@ -84,6 +84,8 @@ class SubscribersCounted(StateChange, frozen=True):
     """The topics whose rows did not grow, because the table is full."""
     exceeded_bytes: int = 0
     """The table's limit if its reserve is in use; otherwise 0."""
+    displaced: tuple[tuple[bytes, int], ...] = ()
+    """The name and the serial of connections, on any node, that the table no longer counts."""
 
 
 class SettingsChanged(StateChange, frozen=True):

@@ -47,7 +47,7 @@ from quorate.node.monitoring.meter import Meter
 from quorate.node.monitoring.overview import Overview
 from quorate.node.turn import NodePart, NodeParts, Turn
 from quorate.protocol.levels import Since
-from quorate.protocol.replies import Reply
+from quorate.protocol.replies import NAME_TAKEN, Reply
 from quorate.protocol.sentinel import EVENT_CHANNELS
 from quorate.raft.configuration import NodeId
 from quorate.wire.resp_reply import encode_error, encode_push
@@ -65,6 +65,7 @@ TABLE_FULL: Final = encode_error(
     "ERR",
     "subscriptions of the cluster exceed maximum allowed memory: end some, or raise maxmemory",
 )
+DISPLACED: Final = encode_error("NOTEXECUTED", NAME_TAKEN)
 GAP: Final = encode_error("GAP", "this node does not have all messages since that position")
 
 _REPLAY_FRACTION: Final = 16
@@ -92,6 +93,7 @@ class Broker(NodePart):
         self._waits = parts.get(WaitList)
         self._pushes = parts.get(ConnectionTable).memory.pushes
         self._subscribers: dict[int, Subscriber] = {}  # by the id of the connection
+        self._named: dict[tuple[bytes, int], Subscriber] = {}  # by name and serial
         self._history = History(self._limits.kept_message_bytes)
         self._delivery = MessageDelivery(self._meter.subscriptions, self._history)
         buffer_bytes = self._limits.connection_push_bytes // _REPLAY_FRACTION
@@ -169,8 +171,15 @@ class Broker(NodePart):
     def name(self, connection: Connection, name: bytes, serial: int, *, level: int) -> None:
         """Turns on renewals, and counting by name if the cluster's level allows it."""
         subscriber = self._subscribers.get(connection.id)
-        if subscriber is None or not subscriber.is_following or subscriber.topics:
+        if (
+            subscriber is None
+            or not subscriber.is_following
+            or subscriber.topics
+            or subscriber.name
+        ):
             raise RefusedError("the name must follow QUORATE.FOLLOW, before all subscriptions")
+        if self._named.setdefault((name, serial), subscriber) is not subscriber:
+            raise RefusedError(NAME_TAKEN, code="NOTEXECUTED")
         subscriber.name, subscriber.serial = name, serial
         subscriber.is_counted_by_name = subscriber.may_linger = level >= Since.NAMED_SUBSCRIBERS
 
@@ -225,8 +234,7 @@ class Broker(NodePart):
         return len(subscribers)
 
     def _queue_renewals(self) -> None:
-        named = [each for each in self._subscribers.values() if each.name]
-        for part in batched(named, _RENEWALS_PER_ACTION, strict=False):
+        for part in batched([*self._named.values()], _RENEWALS_PER_ACTION, strict=False):
             self._delivery.add_action(partial(self._renew, [*part]))
 
     def forget(self, connection: Connection, now: int) -> None:
@@ -234,6 +242,7 @@ class Broker(NodePart):
         subscriber = self._subscribers.pop(connection.id, None)
         if subscriber is not None:
             subscriber.has_ended = True
+            self._named.pop((subscriber.name, subscriber.serial), None)
             self._counts.add_final(subscriber, final_changes(subscriber), now)
 
     def _begin_wait(self, subscriber: Subscriber, error: bytes, now: int) -> None:
@@ -326,6 +335,9 @@ class Broker(NodePart):
 
     def _counted(self, event: SubscribersCounted, now: int) -> None:
         self.wake()
+        for key in event.displaced:
+            if (subscriber := self._named.get(key)) is not None:
+                self._close(subscriber, now, DISPLACED)
         if event.node == self._replica.raft.me:
             self._counts.counted(event, now)
         else:
