@@ -9,7 +9,8 @@ START_MS = 1_800_000_000_000
 class OneNode:
     """Executes each command in an entry of its own."""
 
-    def __init__(self, cls, **options):
+    def __init__(self, cls, *, level=7, **options):
+        self.level = level
         self.incidents = []
         self.host = ClassHost(cls, report=self.incidents.append, **options)
         self.machine = ClassMachine(self.host)
@@ -22,7 +23,7 @@ class OneNode:
     def enter(self, after_s=0):
         self.index += 1
         self.date_ms += round(after_s * 1000)
-        self.machine.enter(index=self.index, date_ms=self.date_ms, level=7)
+        self.machine.enter(index=self.index, date_ms=self.date_ms, level=self.level)
 
     def reply_to(self, method, /, *args, **kwargs):
         call = self.host.prepare(method, args, kwargs)
@@ -38,7 +39,7 @@ class OneNode:
         """Replaces the machine by one that has restored its snapshot."""
         sections, digest = list(filter(None, self.machine.snapshot())), self.machine.digest()
         self.machine = ClassMachine(self.host)
-        self.machine.enter(index=self.index, date_ms=self.date_ms, level=7)
+        self.machine.enter(index=self.index, date_ms=self.date_ms, level=self.level)
         for section in sections:
             self.machine.restore(section)
         assert self.machine.digest() == digest

@@ -110,7 +110,9 @@ class ClassMachine:
         except BaseException as error:
             if is_local(error):
                 raise
-            reply = self._host.replies.of_exception(name, error, command, version)
+            is_portable = self._level >= Since.PORTABLE_ERRORS
+            place = b"%d:%d" % (self._circumstances.index, self._steps) if is_portable else b""
+            reply = self._host.replies.of_exception(name, error, command, version, place=place)
         self._after_change(name)
         return limited(name, reply)
 

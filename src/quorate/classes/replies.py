@@ -7,6 +7,9 @@ message written by Python itself are called the exception's *origin*, and stay l
 The caller's node adds them once it has executed the command too. The origin also tells the
 exception's class from other classes of the same name.
 
+Versions of Python also differ in the arguments, attributes and classes of the standard library's
+errors. Since `Since.PORTABLE_ERRORS`, these *details* belong to the origin too.
+
 An error that may not occur on every node (`is_local`) becomes a reply only if it occurs on all
 members.
 """
@@ -38,6 +41,8 @@ MAX_RESULT_BYTES = 1024 * 1024
 """The maximum size of a command's reply, which every node stores until the caller receives it."""
 MAX_ORIGINS = 4096
 """The number of recent exceptions whose origins a node remembers."""
+MAX_DETAIL_BYTES = 32 * 1024 * 1024
+"""The total size of the details in those origins."""
 
 MAX_FRAMES = 8
 """How many of the innermost frames the note of an exception shows."""
@@ -60,6 +65,7 @@ class ReplyCodec:
         self._classes = _ExceptionClasses(definition.cls)
         self._none = _RESULT + self._codec.encode(None)  # the most common reply
         self._origins: OrderedDict[int, _ExceptionOrigin] = OrderedDict()  # by `hash` of the reply
+        self._detail_bytes = 0
 
     def of_result(self, name: str, result: object, version: int) -> bytes:
         if result is None:
@@ -69,15 +75,34 @@ class ReplyCodec:
         except UnstorableError as error:
             return _LOST + f"{name} was executed, but {error}".encode(errors="replace")
 
-    def of_exception(self, name: str, error: BaseException, call: bytes, version: int) -> bytes:
-        """Encodes an exception. The call's checksum tells the origins of equal exceptions apart."""
+    def of_exception(
+        self, name: str, error: BaseException, call: bytes, version: int, *, place: bytes = b""
+    ) -> bytes:
+        """Encodes an exception. The call's checksum tells the origins of equal exceptions apart.
+
+        With the command's `place` in the log, the reply omits the details of Python's own errors.
+        """
         stored = _store_exception(error, self._codec, version)
+        origin = _origin_of(error, self._codec)
+        if place and (portable := _without_details(error, stored)) != stored:
+            details = msgspec.msgpack.encode(stored)
+            if len(details) > MAX_RESULT_BYTES:
+                short = _store_exception(error, self._codec, version, MAX_CAUSE_VALUE_BYTES)
+                details = msgspec.msgpack.encode(short)
+            stored, origin, call = portable, origin._replace(details=details), call + place
         reply = _EXCEPTION + msgspec.msgpack.encode((name, zlib.crc32(call), stored))
-        self._origins[hash(reply)] = _origin_of(error, self._codec)
-        self._origins.move_to_end(hash(reply))
-        if len(self._origins) > MAX_ORIGINS:
-            self._classes.remember(self._origins.popitem(last=False)[1])
+        self._keep_origin(hash(reply), origin)
         return reply
+
+    def _keep_origin(self, key: int, origin: _ExceptionOrigin) -> None:
+        replaced = self._origins.get(key)
+        self._detail_bytes += len(origin.details) - (len(replaced.details) if replaced else 0)
+        self._origins[key] = origin
+        self._origins.move_to_end(key)
+        while len(self._origins) > MAX_ORIGINS or self._detail_bytes > MAX_DETAIL_BYTES:
+            _, evicted = self._origins.popitem(last=False)
+            self._detail_bytes -= len(evicted.details)
+            self._classes.remember(evicted)
 
     def lacks_origin(self, reply: bytes) -> bool:
         """Whether the reply is an exception that this node has not seen being raised."""
@@ -95,7 +120,10 @@ class ReplyCodec:
         if not received and (origin := self._origins.get(hash(reply))):
             return origin
         stored = _exception_decoder.decode(reply[1:])[2]
-        return self._classes.origin_from(stored, received, _loaded_classes())
+        if details := received.get("details", b""):
+            stored = _cause_decoder.decode(details)
+        origin = self._classes.origin_from(stored, received, _loaded_classes())
+        return origin._replace(details=details)
 
     def result_of(self, reply: bytes, origin: bytes = b"") -> Any:  # noqa: ANN401 - as annotated
         """Returns a new copy of the result, or raises the exception; see `encode_origin`."""
@@ -118,6 +146,8 @@ class ReplyCodec:
     def _rebuild(self, reply: bytes, received: bytes) -> Exception:
         name, _, stored = _exception_decoder.decode(reply[1:])
         origin = self._find_origin(reply, self._codec.decode(received) if received else {})
+        if origin.details:
+            stored = _cause_decoder.decode(origin.details)
         error = _rebuild_exception(stored, origin, self._codec)
         note = origin.note() if origin.frames else f"Raised in {name}()."
         # `add_note` fails on a frozen exception.
@@ -164,8 +194,7 @@ def _is_made_up(error: OSError) -> bool:
     last = _innermost(error)
     if last is None:  # a member of a group that was never raised by itself
         return True
-    package = last.tb_frame.f_globals.get("__name__", "").partition(".")[0]
-    if package in sys.stdlib_module_names or not _is_raise_statement(last):
+    if _is_in_standard_library(last) or not _is_raise_statement(last):
         return False
     return error.__context__ is None or not is_local(error.__context__)
 
@@ -175,6 +204,10 @@ def _innermost(error: BaseException) -> TracebackType | None:
     while last is not None and last.tb_next is not None:
         last = last.tb_next
     return last
+
+
+def _is_in_standard_library(place: TracebackType) -> bool:
+    return place.tb_frame.f_globals.get("__name__", "").partition(".")[0] in sys.stdlib_module_names
 
 
 def _is_raise_statement(place: TracebackType) -> bool:
@@ -211,6 +244,8 @@ class _ExceptionOrigin(NamedTuple):
     """The file, line and function of the innermost frames."""
     cause: tuple[_StoredException, _ExceptionOrigin] | None
     members: list[_ExceptionOrigin]
+    details: bytes = b""
+    """The whole `_StoredException`, encoded, if the reply has only a part of it."""
 
     def note(self) -> str:
         lines = "".join(StackSummary.from_list(self.frames).format())
@@ -242,6 +277,8 @@ def _plain_origin(origin: _ExceptionOrigin, classes: _ExceptionClasses) -> dict[
     plain: dict[str, Any] = {"wording": origin.wording, "frames": origin.frames}
     plain["paths"] = [path for base in _bases(origin.cls) for path in classes.paths_to(base)]
     plain["members"] = [_plain_origin(each, classes) for each in origin.members]
+    if origin.details:
+        plain["details"] = origin.details
     if origin.cause is not None:
         stored, inner = origin.cause
         plain["cause"] = msgspec.msgpack.encode(stored), _plain_origin(inner, classes)
@@ -276,6 +313,29 @@ def _store_exception(
         args = ()
     attributes = {name: encode(value) for name, value in sorted(_attributes(error).items())}
     return _StoredException(_names(type(error)), list(map(encode, args)), attributes, members)
+
+
+def _without_details(error: BaseException, stored: _StoredException) -> _StoredException:
+    """Returns the part of an exception that does not depend on the version of Python."""
+    group = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+    members = list(map(_without_details, group, stored.members))
+    if group or not _is_from_python(error):
+        return stored._replace(members=members)
+    lasting = [base for base in _bases(type(error)) if not _is_library_class(base)]
+    return _StoredException(list(map(type_name, lasting)), [], {}, [])
+
+
+def _is_from_python(error: BaseException) -> bool:
+    """Whether the interpreter, the standard library or C code has chosen the error's details."""
+    last = _innermost(error)
+    if _is_library_class(type(error)) or (last is not None and _is_in_standard_library(last)):
+        return True
+    return last is not None and not _is_raise_statement(last) and type(error) is not KeyError
+
+
+def _is_library_class(cls: type) -> bool:
+    """Whether the standard library defines the class, other than as a built-in."""
+    return cls.__module__ != "builtins" and package_of(cls) in sys.stdlib_module_names
 
 
 def _attributes(error: BaseException) -> dict[str, Any]:
