@@ -12,9 +12,11 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Iterator, MutableSequence, Sequence
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Any, Concatenate
 from uuid import UUID
 
+from quorate.classes.decimals import run_as_on_node
 from quorate.classes.definition import Arguments, ClassDefinition
 from quorate.classes.errors import VersionNotInForceError
 
@@ -177,7 +179,7 @@ class CommandContext:
             circumstances.enter(index=circumstances.index + 1, date_ms=due_ms)
             args, kwargs = circumstances.definition.decode(Arguments(1, keywords, values))
             with circumstances.without_caller():
-                getattr(self._instance, name)(*args, **kwargs)
+                run_as_on_node(partial(getattr(self._instance, name), *args, **kwargs))
             if circumstances.count_test_run(name):
                 circumstances.definition.check_state(self._instance)
         circumstances.enter(index=circumstances.index + 1, date_ms=end_ms)

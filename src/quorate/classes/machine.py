@@ -18,6 +18,7 @@ The alternatives to encoding the live object are worse: a full copy would double
 `fork` is unsafe in an application with threads.
 """
 
+import contextvars
 import hashlib
 import math
 from collections import deque
@@ -236,7 +237,8 @@ class ClassMachine:
         runs = self._circumstances.runs[name] = self._circumstances.runs[name] + 1
         watch = ChangeWatch(self._definition, self.instance) if runs.bit_count() == 1 else None
         try:
-            result = self._run(invocation)
+            # A query may run on the application's loop, whose decimal context must not apply.
+            result = contextvars.Context().run(self._run, invocation)
             return self._host.replies.of_result(name, result, self._circumstances.version)
         finally:
             if watch is not None and (error := watch.error_after(name)):

@@ -10,11 +10,12 @@ import inspect
 from annotationlib import Format, get_annotations
 from collections import defaultdict, deque
 from collections.abc import Callable
-from functools import wraps
+from functools import partial, wraps
 from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 from quorate.classes.context import Circumstances, CommandContext, TimerTable
+from quorate.classes.decimals import run_as_on_node
 from quorate.classes.definition import ClassDefinition
 from quorate.classes.errors import UnstorableError
 from quorate.classes.marks import MethodMark, check_version, mark_of
@@ -167,7 +168,7 @@ def _run_in_unit_test(
     roll_back = _save(instance, circumstances) if is_checked and mark.is_command else None
     traceback = None
     try:
-        result = _run(instance, circumstances, mark, args, kwargs)
+        result = run_as_on_node(partial(_run, instance, circumstances, mark, args, kwargs))
         reply = replies.of_result(name, result, circumstances.version)
     except (Exception, SystemExit) as raised:  # noqa: BLE001 - passed on to the caller
         reply = replies.of_exception(name, raised, b"", circumstances.version)
@@ -220,8 +221,13 @@ def _save(instance: Replicated, circumstances: Circumstances) -> Callable[[], No
 def _as_one_command(upgrade: Callable[..., None]) -> Callable[..., None]:
     @wraps(upgrade)
     def run(self: Replicated, /, *args: object, **kwargs: object) -> None:
-        with self._circumstances.without_caller():
-            upgrade(self, *args, **kwargs)
+        circumstances, call = self._circumstances, partial(upgrade, self, *args, **kwargs)
+        is_test = not (circumstances.is_replica or circumstances.depth or _is_part_of_state(self))
+        with circumstances.without_caller():
+            if is_test:
+                run_as_on_node(call)
+            else:
+                call()
 
     return run
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 
+from quorate.classes.decimals import IGNORED_CONTEXT, ignores_context
 from quorate.classes.host import ClassHost, Incident, QueryCall
 from quorate.classes.machine import ClassMachine
 from quorate.classes.versions import own_version
@@ -32,6 +33,8 @@ class QueryFailure(msgspec.Struct, frozen=True):
 
 
 def class_service(host: ClassHost) -> Service:
+    if ignores_context(host.definition.cls):
+        _log.warning("%s: %s", host.definition.name, IGNORED_CONTEXT)
     return Service(
         lambda: ServedClass(host),
         _encode_machine_reply,
