@@ -8,6 +8,7 @@ import pytest
 
 from quorate import AsyncEmbeddedNode, Replicated, command, query
 from quorate.runtime.net.local_ports import free_ports
+from quorate.testing import Simulation
 
 HALF_EVEN, HALF_UP = Decimal("0.12"), Decimal("0.13")
 
@@ -74,3 +75,14 @@ def test_a_node_on_the_applications_loop_rounds_alike_and_says_so(tmp_path, capl
 
     assert asyncio.run(quote()) == HALF_EVEN
     assert "decimal context" in caplog.text
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("half_up")
+def test_a_simulation_rounds_as_a_node_does():
+    async def client(node):
+        await node.call(Till.charge)
+
+    Simulation().run(
+        Till, clients=[client], invariant=lambda till: till.total != HALF_UP, seeds=1, seconds=1
+    )

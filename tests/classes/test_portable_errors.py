@@ -48,7 +48,7 @@ def reword(monkeypatch):
     """Makes `base64` raise another subclass of `ValueError`, with another message and attribute."""
     source = "class New(ValueError): pass\ndef b32decode(_):\n e = New('a')\n e.at = 3\n raise e"
     names = {"__name__": "base64"}
-    exec(source, names)  # noqa: S102 - the function must belong to that module
+    exec(source, names)  # the function must belong to that module
     monkeypatch.setattr(base64, "b32decode", names["b32decode"])
 
 

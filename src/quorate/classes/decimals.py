@@ -10,7 +10,6 @@ import sys
 import warnings
 from collections.abc import Callable
 from operator import attrgetter
-from pathlib import Path
 
 IGNORED_CONTEXT = (
     "a replicated class ignores the decimal context that this thread has set, and computes with "
@@ -18,7 +17,7 @@ IGNORED_CONTEXT = (
 )
 
 _settings_of = attrgetter("prec", "rounding", "Emin", "Emax", "clamp", "traps")
-_OWN_FILES = (str(Path(__file__).parent),)
+_OWN_FILES = (__file__.removesuffix("decimals.py"),)
 
 
 def run_as_on_node[ResultT](method: Callable[[], ResultT]) -> ResultT:
@@ -34,7 +33,9 @@ def run_as_on_node[ResultT](method: Callable[[], ResultT]) -> ResultT:
 def ignores_context(cls: type) -> bool:
     """Whether this thread has its own decimal context, and the class's module uses decimals."""
     names = getattr(sys.modules.get(cls.__module__), "__dict__", {})
-    return _is_customized() and any(each is decimal or each is decimal.Decimal for each in names.values())
+    return _is_customized() and any(
+        each is decimal or each is decimal.Decimal for each in names.values()
+    )
 
 
 def _is_customized() -> bool:

@@ -5,10 +5,10 @@ the same sequence of steps. A step is identified by its place in the log, which 
 node and in every process.
 """
 
+import contextvars
 import hashlib
 import sys
 from collections.abc import Callable
-from functools import partial
 from typing import NamedTuple
 
 import msgspec
@@ -48,6 +48,13 @@ class StepInput(NamedTuple):
     """The number of the command's call."""
 
 
+def _isolated(
+    step: Callable[..., bytes | None], *args: object, **kwargs: object
+) -> Callable[[], bytes | None]:
+    """Binds a step so that it ignores the test's decimal context (`quorate.classes.decimals`)."""
+    return lambda: contextvars.Context().run(step, *args, **kwargs)
+
+
 class SteppedMachine(ClassMachine):
     """A `ClassMachine` that executes each step through the callback `run_step`."""
 
@@ -63,14 +70,14 @@ class SteppedMachine(ClassMachine):
     def enter(self, *, index: int, date_ms: int, level: int) -> None:
         self.place = Place(index, 0)
         self._entry = {"index": index, "date_ms": date_ms, "level": level}
-        self._run_step(self, StepInput(self.place, partial(super().enter, **self._entry)))
+        self._run_step(self, StepInput(self.place, _isolated(super().enter, **self._entry)))
 
     def declare(self, declaration: bytes) -> None:
-        self._run_step(self, StepInput(self._next_place(), partial(super().declare, declaration)))
+        self._run_step(self, StepInput(self._next_place(), _isolated(super().declare, declaration)))
 
     def apply(self, command: bytes) -> bytes:
         command, call = _untag(command)
-        run = partial(super().apply, command)
+        run = _isolated(super().apply, command)
         reply = self._run_step(self, StepInput(self._next_place(), run, call))
         assert reply is not None
         return reply
