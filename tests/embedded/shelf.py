@@ -4,13 +4,15 @@
 from quorate import Replicated, command, query
 from quorate.node.settings import NodeSettings
 from quorate.raft import Settings
-from quorate.replica.settings import SnapshotSettings
+from quorate.replica.settings import NEVER, SnapshotSettings
 
 QUICK = NodeSettings(
     raft=Settings(heartbeat_interval_us=10_000, election_timeout_us=50_000),
     snapshots=SnapshotSettings(max_raft_state=2**20),
 )
 """Early elections and small segments, for tests that do not mind a change of leaders."""
+ON_REQUEST = NodeSettings(raft=QUICK.raft, snapshots=SnapshotSettings(max_raft_state=NEVER))
+"""No snapshots while the node runs, so that a copy of its directory replays the whole log."""
 
 HOOKS = []
 """What `Shelf.run_hooks` calls."""

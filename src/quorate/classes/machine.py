@@ -31,7 +31,7 @@ from quorate.classes.dismantling import dismantle
 from quorate.classes.errors import UnstorableError, VersionNotInForceError
 from quorate.classes.host import ClassHost, Incident, Invocation, QueryCall, decode_call
 from quorate.classes.replicated import ChangeWatch, Replicated, attach
-from quorate.classes.replies import DROPPED_REPLY, is_local, limited, refusal
+from quorate.classes.replies import DROPPED_REPLY, extend_checksum, is_local, limited, refusal
 from quorate.classes.values.codec import PieceReader
 from quorate.classes.values.records import RecordKind
 from quorate.classes.versions import check_declaration
@@ -74,6 +74,7 @@ class ClassMachine:
         self._level = 1
         self._last_mistake = ""
         self.running_step = 0
+        self.entry_checksum = 0
         self._steps = 0  # the commands, timers and upgrades started in this entry
         self._step = ("", "", b"")  # the kind, name and encoded call of the latest step
         self._skipped: Mapping[int, bytes] = {}
@@ -114,7 +115,7 @@ class ClassMachine:
             is_portable = self._level >= Since.PORTABLE_ERRORS
             place = b"%d:%d" % (self._circumstances.index, self._steps) if is_portable else b""
             reply = self._host.replies.of_exception(name, error, command, version, place=place)
-        self._after_change(name)
+        self._after_change(name, reply)
         return limited(name, reply)
 
     def _decode(self, kind: str, name: str, arguments: Arguments) -> Invocation:
@@ -151,10 +152,11 @@ class ClassMachine:
             if is_local(error):
                 raise
             self._host.report(Incident(invocation.kind, invocation.name, error))
-        self._after_change(invocation.name)
+        self._after_change(invocation.name, b"-")
 
-    def _after_change(self, name: str) -> None:
+    def _after_change(self, name: str, reply: bytes) -> None:
         self.running_step = 0
+        self.entry_checksum = extend_checksum(self.entry_checksum, reply)
         self.changes += 1
         runs = self._circumstances.runs[name] = self._circumstances.runs[name] + 1
         if runs.bit_count() == 1:
@@ -182,7 +184,7 @@ class ClassMachine:
     # ------------------------------------------------------------------ failures
 
     def plan_entry(self, skipped: Mapping[int, bytes]) -> None:
-        self._steps, self._skipped = 0, skipped
+        self._steps, self._skipped, self.entry_checksum = 0, skipped, 0
 
     def _begin_step(self, kind: str, name: str, call: bytes = b"") -> bytes | None:
         """Counts a command, timer or upgrade. Returns its reply if it is skipped, else None."""

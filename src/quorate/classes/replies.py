@@ -160,6 +160,12 @@ def refusal(error: VersionNotInForceError) -> bytes:
     return _NOT_IN_FORCE + str(error).encode()
 
 
+def extend_checksum(checksum: int, reply: bytes) -> int:
+    """Adds a reply to a checksum. Of an error, whose wording may change, only the kind counts."""
+    kind = reply[:1]
+    return zlib.crc32(reply if kind == _RESULT else kind, checksum)
+
+
 def limited(name: str, reply: bytes) -> bytes:
     """Replaces the reply to a command if it is too large to be stored."""
     if len(reply) <= MAX_RESULT_BYTES:
@@ -318,7 +324,7 @@ def _store_exception(
 def _without_details(error: BaseException, stored: _StoredException) -> _StoredException:
     """Returns the part of an exception that does not depend on the version of Python."""
     group = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
-    members = list(map(_without_details, group, stored.members))
+    members = list(map(_without_details, group, stored.members, strict=True))
     if group or not _is_from_python(error):
         return stored._replace(members=members)
     lasting = [base for base in _bases(type(error)) if not _is_library_class(base)]

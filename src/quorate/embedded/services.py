@@ -1,6 +1,7 @@
 """Wraps an application's class or state machine as a `Service` that a node can replicate."""
 
 import logging
+import zlib
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
@@ -90,12 +91,13 @@ class _ServedMachine[QueryT, ResultT](_WithoutKeys):
 
     def __init__(self, machine: StateMachine[QueryT, ResultT]) -> None:
         self.running_step = 0
+        self.entry_checksum = 0
         self._machine = machine
         self._steps = 0
         self._skipped: Mapping[int, bytes] = {}
 
     def plan_entry(self, skipped: Mapping[int, bytes]) -> None:
-        self._steps, self._skipped = 0, skipped
+        self._steps, self._skipped, self.entry_checksum = 0, skipped, 0
 
     def discard(self, _error: Exception) -> None:
         """Returns None, which stops the node: such a machine cannot turn an error into a reply."""
@@ -108,6 +110,7 @@ class _ServedMachine[QueryT, ResultT](_WithoutKeys):
         else:
             reply = as_bytes(self._machine.apply(command))
         self.running_step = 0
+        self.entry_checksum = zlib.crc32(reply, self.entry_checksum + 1)  # an empty reply counts
         return reply
 
     def query(self, query: QueryT, /) -> ResultT | QueryFailure:

@@ -30,6 +30,7 @@ from quorate.protocol.levels import Since
 from quorate.raft.entry import Entry, EntryKind
 from quorate.raft.server_state import ServerState
 from quorate.replica.reads import ReadsBeforeWrites
+from quorate.replica.replay_check import ReplayCheck
 from quorate.replica.replicated_state import ReplicatedState
 from quorate.replica.state_machine import ApplyError, NewHistory, Place
 from quorate.storage.identity import Identity, ReportedFailure
@@ -42,6 +43,8 @@ class SkippingMachine(Protocol):
 
     running_step: int
     """The position of the step in progress; 0 if there is none."""
+    entry_checksum: int
+    """Covers the entry's results so far, but not the contents of errors; 0 if it had no step."""
 
     def plan_entry(self, skipped: Mapping[int, bytes]) -> None:
         """Sets the replies to the steps that the next entry skips. A recovery gives empty ones."""
@@ -72,6 +75,11 @@ class FailureGuard:
         """The last failure that this node reported."""
         self.held_from: int | None = None
         """The first entry that has to wait, as of the last `review`."""
+        self.last_change = 0
+        """The last entry that has executed a step in this run."""
+        self.replay_check: ReplayCheck | None = None
+        """Set before the first turn, if the driver saves the checksums of replies."""
+        self._holds_all = False
         self._raft = raft
         self._data_id = identity.data_id
         self._is_admitted = bool(identity.members)
@@ -103,6 +111,14 @@ class FailureGuard:
     def has_passed(self, place: Place, last_applied: int) -> bool:
         """Whether this node has executed a step, or has skipped it after a ruling."""
         return place.entry <= last_applied or place < self._reported
+
+    def is_replaying(self, state: ReplicatedState[Any, Any]) -> bool:
+        """Whether the state still lacks entries that earlier runs may have executed."""
+        return state.last_applied < self.replays_to and state.last_applied_term <= self._first_term
+
+    def hold_all(self) -> None:
+        """Makes all further entries wait, because the node is about to stop."""
+        self._holds_all, self.held_from = True, 1
 
     def has_ruling(self, place: Place) -> bool:
         """Whether the log has a ruling on a step, committed or not."""
@@ -139,7 +155,7 @@ class FailureGuard:
             committed = raft.membership.committed
             me = None if committed is None else committed.member(raft.me)
             self._is_admitted = me is not None and me.data_id == self._data_id
-        self.held_from = min(held, default=None) if self._is_admitted else 1
+        self.held_from = min(held, default=None) if self._is_admitted and not self._holds_all else 1
 
     def _read_ahead(self) -> None:
         raft = self._raft
@@ -169,6 +185,7 @@ class FailureGuard:
 
         Raises:
             ApplyError: a step has failed, and this node may not report it.
+            IncompatibleClassError: the replies differ from those of an earlier run.
         """
         machine = cast("SkippingMachine", state.machine)
         machine.plan_entry(
@@ -179,11 +196,17 @@ class FailureGuard:
             }
         )
         try:
-            return state.apply(entry, reads)
+            results = state.apply(entry, reads)
         except Exception as raised:
             if not machine.running_step:
                 raise
             original = raised.original if isinstance(raised, ApplyError) else raised
+        else:
+            if machine.entry_checksum:
+                self.last_change = max(self.last_change, entry.index)
+            if self.replay_check is not None:
+                self.replay_check.add(entry, machine.entry_checksum)
+            return results
         place = Place(entry.index, machine.running_step)
         error = ApplyError(place, b"", original)
         clear_frames(original.__traceback__)  # the frames' variables may hold all the memory

@@ -102,6 +102,7 @@ class Driver:
         save_users: saves the users for the next start.
         save_quarantine: marks the data directory as quarantined.
         save_failure: saves a failure of the application's replicated class.
+        save_checksums: saves the checksums of an embedded node's new replies.
         on_healing: called when an operator has asked the node to restart without data.
         tls: secures the commands that are relayed to other members.
     """
@@ -119,6 +120,7 @@ class Driver:
         save_users: Callable[[Users], None] | None = None,
         save_quarantine: Callable[[Quarantine], None] | None = None,
         save_failure: Callable[[ReportedFailure], None] | None = None,
+        save_checksums: Callable[[], None] | None = None,
         on_healing: Callable[[], None] | None = None,
         tls: NodeTls | None = None,
     ) -> None:
@@ -136,6 +138,7 @@ class Driver:
         self._save_users = save_users
         self._save_quarantine = save_quarantine
         self._save_failure = save_failure
+        self._save_checksums = save_checksums
         self._on_healing = on_healing
         self._serving = node.overview.serving
         self._relay = RelayClient(tls, self._relay_answered)
@@ -188,18 +191,18 @@ class Driver:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(HAND_OVER_AFTER_S):
                 await self._until(self._has_answered)
-        await self._hand_over()
+        await self.hand_over()
         clients.finish_all()
         await self._until(lambda: self._has_answered() and clients.have_read_all)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CLIENT_CLOSE_GRACE_S):
                 await self._until(lambda: clients.are_gone)
-        await self._hand_over()  # this node may have been elected meanwhile
+        await self.hand_over()  # this node may have been elected meanwhile
 
     def _has_answered(self) -> bool:
         return self._node.gateway.is_idle and self._clients.have_all_answers
 
-    async def _hand_over(self) -> None:
+    async def hand_over(self) -> None:
         """Tries to transfer leadership while this node leads and another node could."""
         raft = self._node.raft
         while raft.is_transferring or self._node.transfer_leadership(monotonic_us()):
@@ -416,7 +419,9 @@ class Driver:
                 future.set_result(None)
 
     def _save_marks(self, ready: NodeReady) -> None:
-        """Saves a new quarantine or failure for the next start, before peers learn of it."""
+        """Saves what the next start must know, before peers or callers learn of it."""
+        if self._save_checksums is not None:
+            self._save_checksums()
         if ready.quarantine is not None and self._save_quarantine is not None:
             self._save_quarantine(ready.quarantine)
         if ready.replica.failure is not None:

@@ -2,10 +2,11 @@
 
 import asyncio
 import re
+import shutil
 
 import pytest
 from tests.embedded.operating.test_backups import new_cluster
-from tests.embedded.shelf import HOOKS, QUICK, Shelf
+from tests.embedded.shelf import HOOKS, ON_REQUEST, QUICK, Shelf
 from tests.integration.findings.observer import Observer
 from tests.node.features.test_local_calls import Letters
 from tests.support.eventually import eventually
@@ -38,9 +39,11 @@ def test_the_caller_gets_the_error_and_the_node_goes_on(fleet, hooks):
 
 
 def test_recover_skips_a_command_that_fails_at_each_start(fleet, hooks):
-    node = fleet.start(1, size=1, admin=None)
+    running = fleet.directory / "running"
+    node = fleet.start(1, size=1, admin=None, directory=running, settings=ON_REQUEST)
     node.call(Shelf.run_hooks)
     node.call(Shelf.put, "later")
+    shutil.copytree(running, fleet.directory / "1")  # as after a crash
     fleet.stop(1)
     hooks.append(recurse)
     with pytest.raises(NodeStoppedError) as raised:

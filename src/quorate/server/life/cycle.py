@@ -213,6 +213,9 @@ class LifeCycle:
                     await self._attend_founding(running)
                 await stop.wait()
             await stop.finish(driver.leave(), timeout_s=config.settings.stop_timeout_s)
+            if running.history is not None and stop.failure is None:
+                await stop.finish(running.history.save_last_state(), timeout_s=None)
+                await stop.finish(driver.hand_over(), timeout_s=config.settings.stop_timeout_s)
         if stop.failure is not None:
             raise stop.failure
         remember_shutdown(node, running.store.disk)
@@ -287,13 +290,13 @@ def remember_shutdown(node: Node, disk: Disk) -> None:
 
 
 def _member_tasks(running: RunningNode) -> list[Coroutine[None, None, None]]:
-    """Returns the background tasks in which the node acts as a client of other members."""
+    """Returns the background tasks. In most of them, the node is a client of other members."""
     config, links, identity = running.config, running.links, running.store.identity
 
     def servers() -> list[str]:
         return sorted({*config.join, *running.other_servers()} - {config.client_address})
 
-    tasks = []
+    tasks = [] if running.history is None else [running.history.run()]
     if running.tls is not None and config.client_address:
         if not running.node.raft.configuration.members:
             links.has_unknown_host.set()  # ask now, or the leader's link would be refused

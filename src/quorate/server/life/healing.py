@@ -92,7 +92,7 @@ def _set_aside(disk: Disk, *, segment_size: int) -> str:
     return _name_kept(disk, _UNFINISHED)
 
 
-def keep_files(disk: Disk) -> Path:
+def keep_files(disk: Disk, subdirectory: str = "") -> Path:
     """Copies the files durably into a subdirectory, because the parent may be on another disk."""
     directory = Path(disk.location(""))
     unfinished = directory / _UNFINISHED_COPY
@@ -109,12 +109,14 @@ def keep_files(disk: Disk) -> Path:
     except DiskFullError:
         shutil.rmtree(unfinished, ignore_errors=True)
         raise
-    return Path(_name_kept(disk, _UNFINISHED_COPY))
+    return Path(_name_kept(disk, _UNFINISHED_COPY, subdirectory))
 
 
-def _name_kept(disk: Disk, unfinished: str) -> str:
-    """Gives a complete subdirectory of old files its final name. Returns the path."""
-    kept = next(name for number in count(1) if (name := f"old-{number}") not in disk.names())
+def _name_kept(disk: Disk, unfinished: str, kept: str = "") -> str:
+    """Gives a complete subdirectory its final name, by default `old-N`. Returns the path."""
+    kept = kept or next(
+        name for number in count(1) if (name := f"old-{number}") not in disk.names()
+    )
     disk.rename(unfinished, kept)
     disk.sync_directory()
     return disk.location(kept)

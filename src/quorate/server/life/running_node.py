@@ -35,6 +35,7 @@ from quorate.server.disk.log_writer import LogWriter
 from quorate.server.disk.snapshot_worker import BackupWorker, SnapshotWorker
 from quorate.server.driver import Driver
 from quorate.server.life.healing import HealingRequestedError
+from quorate.server.life.history import HistoryKeeper, keep_quarantined_files
 from quorate.server.peers.links import PeerLinks
 from quorate.server.ports.listening import Listeners
 from quorate.server.ports.node_tls import NodeTls
@@ -104,6 +105,10 @@ class RunningNode:
                 tls=tls,
             )
             self.node.meter.peer_traffic = self.links.traffic
+            self.history: HistoryKeeper | None = None
+            if not service.has_keys:
+                self.history = HistoryKeeper(self.node, store, self._wake)
+                threads.callback(self.history.close)
             self.driver = Driver(
                 self.node,
                 loop,
@@ -113,7 +118,8 @@ class RunningNode:
                 backups=BackupWorker(store, loop),
                 on_failure=self._fail,
                 save_users=store.remember_users,
-                save_quarantine=store.mark_quarantined,
+                save_quarantine=(self.history or store).mark_quarantined,
+                save_checksums=None if self.history is None else self.history.save_checksums,
                 save_failure=store.remember_failure,
                 on_healing=self._restart_without_data,
                 tls=tls,
@@ -151,6 +157,9 @@ class RunningNode:
         """Returns the client addresses of the other members."""
         others = (m for m in self.node.raft.configuration.members if m.id != self.config.node)
         return tuple(member.client_address for member in others if member.client_address)
+
+    def _wake(self) -> None:
+        self.driver.calls_changed()
 
     def _restart_without_data(self) -> None:
         self._on_failure(HealingRequestedError(self.other_servers(), self.node.comparer.offered))
@@ -263,6 +272,8 @@ def open_store(config: ServerConfig, service: Service, disk: Disk, tls: NodeTls 
     if config.is_embedded and not identity.machine:
         name = UNNAMED_MACHINE if service.announced is None else service.announced.name
         save_identity(disk, msgspec.structs.replace(identity, machine=name))
+    if not service.has_keys:
+        keep_quarantined_files(disk)
     return Store.open(disk, segment_size=config.segment_size)
 
 

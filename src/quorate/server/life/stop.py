@@ -62,7 +62,7 @@ class StopRequest:
         task = await _run_until(self._is_requested, work)
         return None if task is None else task.result()
 
-    async def finish(self, work: Coroutine[None, None, None], *, timeout_s: float) -> None:
+    async def finish(self, work: Coroutine[None, None, None], *, timeout_s: float | None) -> None:
         """Runs the work of a graceful stop, until the stop becomes urgent or times out."""
         task = await _run_until(self._is_urgent, work, timeout_s)
         if task is not None:
