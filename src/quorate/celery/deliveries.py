@@ -13,8 +13,9 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
+from enum import Enum, auto
 from functools import cached_property, partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import redis
 from celery import signals
@@ -44,23 +45,43 @@ _STARTED = ".started"
 """Ends the tag of a running task without `acks_late` (see `lost`)."""
 
 
+class Stage(Enum):
+    """Decides what settling a delivery does to its record."""
+
+    TAKEN = auto()  # removes it at once
+    LATE = auto()  # removes it with a later batch, because its task has `acks_late`
+    POPPED = auto()  # removes it at once; kombu has received it, so it cannot be rerouted
+    LOST = auto()  # moves it to the dead-letter list, because it comes from a lost queue
+    STARTING = auto()  # nothing: the record belongs to a `RUNNING` delivery, or is gone
+    RUNNING = auto()  # `finish` removes it, or moves it to its lost queue
+
+
+class _Delivery(NamedTuple):
+    stage: Stage
+    unrecorded: bytes | None = None
+    """The record, if it is not in `unacked`. Only while `POPPED` or `STARTING`."""
+    is_unsent: Callable[[], bool] = lambda: False
+    """While `STARTING`: whether the task certainly has not started, and may be requeued."""
+    is_accepted: Callable[[], bool] = lambda: True
+    """While `STARTING`: whether the pool has reported the start, so that `finish` will follow."""
+
+
 class Deliveries(kombu_redis.QoS):
-    """The messages that a channel has taken. Each has a lease until its record is gone."""
+    """The messages that a channel has taken. Each has a lease until its record is gone.
+
+    Each tag has one stage until it is settled. It begins as `TAKEN`, `POPPED` or `LOST`. A start
+    makes it `STARTING`, and adds a `RUNNING` tag for the marked record. These two end separately,
+    because Celery's acknowledgement and the task's end come in any order, and from any thread.
+    """
 
     def __init__(self, channel: Any, *arguments: Any, **options: Any) -> None:
         super().__init__(channel, *arguments, **options)
         self.batches = Batches()
         self.undelivered: deque[tuple[dict[str, Any], str]] = deque()
         """The rest of the last batch, with the queue of each message."""
-        self._late_tags: set[str] = set()  # their acknowledgements may wait
-        self._popped_tags: set[str] = set()  # their records have routes, and cannot be rerouted
-        self.lost_tags: set[str] = set()
-        """The messages from lost queues. Settling one moves it to its dead-letter list."""
-        self._starting: dict[str, tuple[Any, Callable[[], bool]]] = {}  # from `start` until `ack`
-        self._running: set[str] = set()  # the tags that end with `_STARTED`
+        self._by_tag: dict[str, _Delivery] = {}
         self._is_closed = False
         self._late: LateAcknowledgements | None = None
-        self._unrecorded: dict[str, bytes] = {}  # the records that are not in `unacked`, by tag
         self._keeper: LeaseKeeper | None = None
 
     @cached_property
@@ -90,6 +111,10 @@ class Deliveries(kombu_redis.QoS):
             )
         return self._keeper
 
+    def stage_of(self, tag: str) -> Stage | None:
+        """Returns None if the delivery is settled."""
+        return delivery.stage if (delivery := self._by_tag.get(tag)) else None
+
     def is_redelivered(self, message: Any) -> bool:
         """Whether this consumer was presumed dead, so that it must not start the message's task."""
         return self.start_keeper().is_redelivered(message.delivery_tag, self.unacked)
@@ -102,8 +127,13 @@ class Deliveries(kombu_redis.QoS):
             partial(UnackedMessages, self.channel, self.channel.pool_options()), self.start_keeper()
         )
         # eventlet makes the thread a greenlet, which the next task could block.
-        if request.task.acks_late and detect_environment() != "eventlet":
-            self._late_tags.add(request.message.delivery_tag)
+        may_wait = request.task.acks_late and detect_environment() != "eventlet"
+        if may_wait and self.stage_of(tag := request.message.delivery_tag) is Stage.TAKEN:
+            self._by_tag[tag] = _Delivery(Stage.LATE)
+
+    def dismiss_loss(self, tag: str) -> None:
+        """Keeps a message from a lost queue out of the dead letters, because its task had ended."""
+        self._by_tag[tag] = _Delivery(Stage.TAKEN)
 
     def close(self) -> None:
         try:
@@ -114,7 +144,9 @@ class Deliveries(kombu_redis.QoS):
 
     def _stop_unless_needed(self) -> None:
         """A running task outlives its channel if Celery restarts the worker's consumer."""
-        if self._is_closed and self._keeper is not None and not self._running:
+        if not self._is_closed or self._keeper is None:
+            return
+        if Stage.RUNNING not in map(self.stage_of, self._by_tag.copy()):
             self._keeper.stop()
             self.unacked.close()
 
@@ -168,20 +200,20 @@ class Deliveries(kombu_redis.QoS):
             return None
         message["properties"]["delivery_tag"] = tag
         self.channel.Message(message, channel=self.channel)  # later, nothing would return it
-        if queue and queue.endswith(self.unacked.lost_suffix):
-            self.lost_tags.add(tag)
+        is_lost = queue and queue.endswith(self.unacked.lost_suffix)
+        self._by_tag[tag] = _Delivery(Stage.LOST if is_lost else Stage.TAKEN)
         return message, (queue or "").removesuffix(self.unacked.lost_suffix)
 
     def append(self, message: Any, delivery_tag: str) -> None:
         keeper = self.start_keeper()
         if not keeper.is_held(delivery_tag):  # kombu has received it, by broadcast or plain pop
-            self._popped_tags.add(delivery_tag)
+            self._by_tag[delivery_tag] = _Delivery(Stage.POPPED)
             record = _record_of(message)
             try:
                 self.unacked.add(delivery_tag, record, due_s=keeper.first_due_s)
             except redis.ResponseError as error:  # this may be the only copy
                 log.warning("cannot record a task, so a worker crash would lose it: %s", error)
-                self._unrecorded[delivery_tag] = record
+                self._by_tag[delivery_tag] = _Delivery(Stage.POPPED, record)
             keeper.hold(delivery_tag, is_shared=True)
         virtual.QoS.append(self, message, delivery_tag)
 
@@ -193,38 +225,44 @@ class Deliveries(kombu_redis.QoS):
         Args:
             starts: for each request, whether it certainly has not started yet, and may be requeued.
         """
-        due_s = self.start_keeper().first_due_s
-        tags = [each.message.delivery_tag for each in starts if _starts_once(each)]
-        tags = [tag for tag in tags if tag not in self._popped_tags]
-        marks = self.unacked.mark_started(tags, _STARTED, due_s=due_s) if tags else {}
-        return [each for each in starts if not self._start(each, starts[each], marks, due_s)]
+        marks = self.mark([each.message.delivery_tag for each in starts if _starts_once(each)])
+        return [each for each in starts if not self._start(each, starts[each], marks)]
 
-    def _start(
-        self, request: Any, is_unsent: Callable[[], bool], marks: dict[str, Any], due_s: float
-    ) -> bool:
-        message, keeper = request.message, self.start_keeper()
+    def mark(self, tags: list[str]) -> dict[str, Any]:
+        """Marks records as started until `finish`. Returns the replies of `mark_started`."""
+        keeper = self.start_keeper()
+        due_s, tags = keeper.first_due_s, [t for t in tags if self.stage_of(t) is not Stage.POPPED]
+        marks = self.unacked.mark_started(tags, _STARTED, due_s=due_s) if tags else {}
+        for tag, reply in marks.items():
+            if reply == 1:
+                keeper.hold(tag + _STARTED, due_s=due_s)
+                keeper.release(tag)
+                self._by_tag[tag + _STARTED] = _Delivery(Stage.RUNNING)
+                self._by_tag[tag] = _Delivery(Stage.STARTING)
+        return marks
+
+    def _start(self, request: Any, is_unsent: Callable[[], bool], marks: dict[str, Any]) -> bool:
+        message = request.message
         if not _starts_once(request):
             return not self.is_redelivered(message)
-        tag = message.delivery_tag
+        tag, record = message.delivery_tag, None
         if isinstance(is_marked := marks.get(tag), Exception):
             log.warning("a worker crash would lose task %s silently: %s", request.id, is_marked)
             is_marked = None
-        if is_marked:
-            keeper.hold(tag + _STARTED, due_s=due_s)
-            self._running.add(tag + _STARTED)
-        elif is_marked is None and not self.is_redelivered(message):
+        if is_marked is None and not self.is_redelivered(message):
             record = _record_of(message)
             self.unacked.remove([tag])  # Celery's acknowledgement would come after the start
-            self._unrecorded[tag] = record
-        else:
+            self.start_keeper().release(tag)
+        elif not is_marked:
             return False
-        keeper.release(tag)
-        self._starting[tag] = request, is_unsent
+        self._by_tag[tag] = _Delivery(
+            Stage.STARTING, record, is_unsent, is_accepted=lambda: bool(request.time_start)
+        )
         return True
 
     def finish(self, tag: str, *, is_lost: bool, may_wait: bool) -> None:
-        """Settles the record that `start` has marked, if there is one."""
-        if (started_tag := tag + _STARTED) in self._running:
+        """Settles the record that `mark` has marked, if there is one."""
+        if self.stage_of(started_tag := tag + _STARTED) is Stage.RUNNING:
             if may_wait and not is_lost and (late := self._late) and late.add(started_tag):
                 self._settle(started_tag)
             else:
@@ -234,7 +272,7 @@ class Deliveries(kombu_redis.QoS):
     # ------------------------------------------------------------------ settling
 
     def ack(self, delivery_tag: str) -> None:
-        may_wait = delivery_tag in self._late_tags and delivery_tag not in self.lost_tags
+        may_wait = self.stage_of(delivery_tag) is Stage.LATE
         if may_wait and (late := self._late) and late.add(delivery_tag):
             self._settle(delivery_tag)
         else:
@@ -245,9 +283,9 @@ class Deliveries(kombu_redis.QoS):
             self._requeue([delivery_tag], to_back=True)
             return
         try:
-            if delivery_tag in self.lost_tags:
+            if (stage := self.stage_of(delivery_tag)) is Stage.LOST:
                 self.unacked.set_aside(delivery_tag, "a task whose worker was lost")
-            elif delivery_tag not in self._starting:
+            elif stage is not Stage.STARTING:
                 self.unacked.remove([delivery_tag])
         finally:
             self._forget(delivery_tag)
@@ -282,17 +320,18 @@ class Deliveries(kombu_redis.QoS):
 
     def _requeue(self, tags: list[str], *, to_back: bool) -> None:
         try:
-            for tag in self._starting.keys() & tags:
-                request, is_unsent = self._starting[tag]
-                if is_unsent():
+            for tag in tags:
+                if (delivery := self._by_tag.get(tag)) is None:
+                    continue
+                is_starting = delivery.stage is Stage.STARTING
+                may_run_again = not is_starting or delivery.is_unsent()
+                if is_starting and may_run_again:
                     due_s = self.start_keeper().first_due_s
                     self.unacked.unmark_started(tag, tag + _STARTED, due_s=due_s)
-                else:
-                    self._unrecorded.pop(tag, None)
-                if not request.time_start:  # the pool abandons the task, so no `finish` follows
+                if is_starting and not delivery.is_accepted():  # the pool abandons the task
                     self._forget(tag + _STARTED)
-            for record in filter(None, map(self._unrecorded.get, tags)):
-                self.unacked.requeue_unrecorded(record, to_back=to_back)
+                if delivery.unrecorded and may_run_again:
+                    self.unacked.requeue_unrecorded(delivery.unrecorded, to_back=to_back)
             self.unacked.requeue(tags, to_back=to_back)
         finally:
             for tag in tags:
@@ -305,10 +344,7 @@ class Deliveries(kombu_redis.QoS):
 
     def _settle(self, tag: str) -> None:
         """Frees a message's place within the prefetch limit."""
-        for tags in (self._late_tags, self._popped_tags, self.lost_tags, self._running):
-            tags.discard(tag)
-        self._starting.pop(tag, None)
-        self._unrecorded.pop(tag, None)
+        self._by_tag.pop(tag, None)
         if tag in self._delivered:
             virtual.QoS.ack(self, tag)
 

@@ -37,7 +37,7 @@ from celery.exceptions import Reject, Retry, TaskRevokedError, WorkerShutdown, W
 from celery.worker import state as worker_state
 from celery.worker.request import Request
 
-from quorate.celery.deliveries import Deliveries
+from quorate.celery.deliveries import Deliveries, Stage
 from quorate.celery.lost import report_invalid, report_lost
 from quorate.celery.shared import log
 
@@ -120,7 +120,7 @@ def _call(request: Any, handler: Callable[..., object], *arguments: Any) -> bool
 def _revoked(request: Any) -> Any:
     """Replaces `Request.revoked`. Celery skips the task if the result is true."""
     deliveries = _deliveries_of(request)
-    is_lost = deliveries and request.message.delivery_tag in deliveries.lost_tags
+    is_lost = deliveries and deliveries.stage_of(request.message.delivery_tag) is Stage.LOST
     if is_lost and request.id not in worker_state.revoked:
         return False  # it has started, so it fails as lost even if it has expired since then
     try:
@@ -336,10 +336,10 @@ def _watch_request(sender: Any, request: Any, **_: object) -> None:
     if not isinstance(request, Request):  # a custom strategy may announce something else
         return
     deliveries, tag = _deliveries_of(request), request.message.delivery_tag
-    if deliveries and tag in deliveries.lost_tags:
+    if deliveries and deliveries.stage_of(tag) is Stage.LOST:
         request.execute_using_pool = partial(_skip, sender, request)
         if not report_lost(request):
-            deliveries.lost_tags.discard(tag)
+            deliveries.dismiss_loss(tag)
         request.acknowledge()
     else:
         request.execute_using_pool = partial(_submit, request, request.execute_using_pool)
