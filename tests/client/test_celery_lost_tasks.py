@@ -1,6 +1,7 @@
 """A started task without `acks_late` never starts again by itself, and never vanishes."""
 
 import json
+import os
 import signal
 
 import celery
@@ -21,6 +22,7 @@ pytestmark = [
 ]
 
 EARLY = {"task_acks_late": False}
+LOST = "celery\x06\x16-lost"
 POOLS = [
     "prefork",
     "threads",
@@ -81,34 +83,102 @@ def test_chains_and_chords_fail_even_if_a_stock_worker_redelivers(node, fleet, s
     assert fleet.starts() == {"link": 1, "part": 1, "done": 1}
 
 
-def test_task_that_has_stored_its_result_keeps_it(fleet, store):
-    result = fleet.app.send_task("block", ["finished"])
-    doomed = fleet.start_worker(**EARLY)
-    fleet.wait_for("start", "finished")
+HANGS_AT_END = """
+@celery.signals.task_postrun.connect(weak=False)
+def hang(args, **_):
+    record("stored", args[0])
+    time.sleep(1000)
+"""
+
+
+def errback(fleet):
+    return fleet.app.signature("work", ["errback"], immutable=True)
+
+
+def test_task_that_has_stored_its_result_or_sent_its_retry_is_not_reported(fleet, store):
+    fleet.unblock("retried")
+    finished = fleet.app.send_task("work", ["finished"], link_error=errback(fleet))
+    fleet.app.send_task("block", ["retried", 2], retries=1, link_error=errback(fleet))
+    doomed = fleet.start_worker(prelude=HANGS_AT_END, worker_prefetch_multiplier=1, **EARLY)
+    fleet.wait_for("stored", "finished", "retried")
     fleet.kill(doomed)
-    fleet.app.backend.mark_as_done(result.id, "stored")
     fleet.start_worker(**EARLY)
-    lists = ("unacked", "celery\x06\x16-lost", "unacked_dead:celery")
-    eventually(lambda: not store.exists(*lists), "no task is left")
-    assert (result.get(HANG_S), fleet.starts()) == ("stored", {"finished": 1})
+    fleet.wait_for("end", "retried")
+    eventually(lambda: not store.exists("celery", "unacked", LOST), "no task is left")
+    assert (finished.get(HANG_S), fleet.starts()) == ("finished", {"finished": 1, "retried": 2})
+    assert store.llen("unacked_dead:celery") <= 1  # if the retry has replaced the state by then
+    assert b"finished" not in b"".join(store.lrange("unacked_dead:celery", 0, -1))
+
+
+@pytest.mark.parametrize("victim", ["worker", "child"])
+def test_result_of_another_run_with_the_same_id_proves_nothing(fleet, store, victim):
+    """That result is even newer than the start of the lost run, so its date would mislead."""
+    fleet.app.send_task("block", ["lost"], task_id="report", link_error=errback(fleet))
+    worker = fleet.start_worker(worker_lost_wait=0.1, **EARLY)
+    fleet.wait_for("start", "lost")
+    assert fleet.app.send_task("work", ["other"], task_id="report").get(HANG_S) == "other"
+    if victim == "child":
+        os.kill(fleet.events("start")["lost"][0][0], signal.SIGKILL)
+    else:
+        eventually(lambda: store.hlen("unacked") == 1, "the removal of the finished task")
+        fleet.kill(worker)
+        fleet.start_worker(**EARLY)
+        eventually(lambda: store.exists("unacked_dead:celery"), "the dead letter")
+    fleet.wait_for("end", "errback")
+    assert fleet.app.backend.get_task_meta("report", cache=False)["result"] == "other"
+
+
+def test_result_that_may_belong_to_the_lost_run_stays_and_so_does_the_message(fleet, store):
+    """Other backends and older workers do not say which run has stored a result."""
+    states = {"done": "SUCCESS", "failed": "FAILURE", "retried": "RETRY"}
+    for name, state in states.items():
+        fleet.app.send_task("work", [name], task_id=name, link_error=errback(fleet))
+        fleet.app.backend.store_result(name, name == "done" or KeyError(), state, "a traceback")
+        store.lmove("celery", LOST)
+    fleet.start_worker(**EARLY)
+    eventually(lambda: store.llen("unacked_dead:celery") == 3, "the dead letters")
+    eventually(lambda: not store.exists("celery", "unacked"), "no task is left")
+    stored = [fleet.app.backend.get_task_meta(name, cache=False) for name in states]
+    assert [each["status"] for each in stored] == [*states.values()]
+    assert (type(stored[1]["result"]), fleet.starts()) == (KeyError, {})
+
+
+BROKEN_BACKEND = """
+import quorate.celery
+quorate.celery.Backend.get_task_meta = quorate.celery.Backend.store_result = lambda *_, **__: 1 / 0
+"""
+
+
+@pytest.mark.parametrize(
+    "settings", [{"prelude": BROKEN_BACKEND}, {"result_backend": None}], ids=["broken", "none"]
+)
+def test_loss_is_reported_without_a_working_backend(fleet, store, settings):
+    fleet.app.send_task("work", ["lost"], link_error=errback(fleet))
+    store.lmove("celery", LOST)
+    fleet.start_worker("--pool=solo", **settings, **EARLY)
+    fleet.wait_for("start", "errback")
+    eventually(lambda: store.exists("unacked_dead:celery"), "the dead letter")
+
+
+def test_caller_with_the_rpc_backend_learns_of_a_lost_or_invalid_task(fleet, store):
+    with celery.Celery(set_as_current=False) as app:
+        broker = ("broker_transport", "broker_url", "broker_transport_options")
+        app.conf.update({name: fleet.app.conf[name] for name in broker}, result_backend="rpc://")
+        lost = app.send_task("work", ["lost"])
+        store.lmove("celery", LOST)
+        invalid = app.send_task("work", ["invalid"], serializer="pickle")
+        fleet.start_worker("--pool=solo", result_backend="rpc://", **EARLY)
+        errors = [type(each.get(HANG_S, propagate=False)) for each in (lost, invalid)]
+    assert errors == [WorkerLostError, InvalidTaskError]
 
 
 def test_lost_task_is_not_reported_as_expired(fleet, store):
     """`REVOKED` would tell the caller that the task has never started."""
     result = fleet.app.send_task("work", ["expired"], expires=-1)
-    store.lmove("celery", "celery\x06\x16-lost")  # as after its worker's death
+    store.lmove("celery", LOST)  # as after its worker's death
     fleet.start_worker(**EARLY)
     assert isinstance(result.get(HANG_S, propagate=False), WorkerLostError)
     assert not fleet.starts()
-
-
-def test_lost_task_that_has_sent_its_retry_is_not_reported(fleet, store):
-    result = fleet.app.send_task("work", ["retried"])
-    fleet.app.backend.mark_as_retry(result.id, KeyError("again"), "a traceback")
-    store.lmove("celery", "celery\x06\x16-lost")
-    fleet.start_worker(**EARLY)
-    eventually(lambda: not store.exists("unacked", "celery\x06\x16-lost"), "the task is settled")
-    assert (result.state, store.exists("unacked_dead:celery")) == ("RETRY", 0)
 
 
 def test_task_that_is_cut_short_fails(fleet):

@@ -29,7 +29,7 @@ from celery.result import task_join_will_block
 from quorate.celery import reserve
 from quorate.celery.options import outage_options, this_process
 from quorate.celery.results import ResultConsumer, SharedClient
-from quorate.celery.shared import log
+from quorate.celery.shared import RUN_FIELD, SENDERS_TAG, log
 from quorate.celery.urls import (
     check_nothing_is_ignored,
     hide_passwords,
@@ -113,6 +113,16 @@ class Backend(celery_redis.RedisBackend):
         except redis.exceptions.OutOfMemoryError:
             error = ChordError(f"the part {request.id} does not fit: raise maxmemory")
             return self.chord_error_from_stack(self.app.signature(request.chord), error)
+
+    def _get_result_meta(
+        self, result: Any, state: str, traceback: Any, request: Any, *others: Any, **options: Any
+    ) -> Any:
+        """Names the run, because a task id may be used again (see `lost`)."""
+        meta = super()._get_result_meta(result, state, traceback, request, *others, **options)
+        fields = getattr(request, "request_dict", None) or getattr(request, "__dict__", {})
+        if tag := (fields.get("properties") or {}).get(SENDERS_TAG):
+            meta[RUN_FIELD] = [tag, fields.get("retries") or 0]
+        return meta
 
     def _small_outcome(self, state: str, result: Any) -> tuple[str, Any]:
         """Returns the state and result to store in the reserve."""

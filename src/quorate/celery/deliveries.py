@@ -31,7 +31,7 @@ from quorate.celery.lost import report_invalid
 from quorate.celery.options import this_process
 from quorate.celery.prefork import wait_for_acknowledgements
 from quorate.celery.records import MalformedError, decode_for_delivery, read_task_id
-from quorate.celery.shared import log
+from quorate.celery.shared import SENDERS_TAG, log
 from quorate.celery.unacked import Take, UnackedMessages, compact_json
 from quorate.client.redis_py.pools import RETRY_TIMEOUT_S
 
@@ -198,7 +198,8 @@ class Deliveries(kombu_redis.QoS):
                 report_invalid(self.worker.app, read_task_id(record), str(error))
             self.unacked.set_aside(tag, f"a malformed message ({error})", record)
             return None
-        message["properties"]["delivery_tag"] = tag
+        properties = message["properties"]
+        properties[SENDERS_TAG], properties["delivery_tag"] = properties.get("delivery_tag"), tag
         self.channel.Message(message, channel=self.channel)  # later, nothing would return it
         is_lost = queue and queue.endswith(self.unacked.lost_suffix)
         self._by_tag[tag] = _Delivery(Stage.LOST if is_lost else Stage.TAKEN)
@@ -290,6 +291,11 @@ class Deliveries(kombu_redis.QoS):
         finally:
             self._forget(delivery_tag)
 
+    def keep_dead_letter(self, tag: str) -> None:
+        """Sets aside the record of a task that Celery is about to settle without a report."""
+        is_marked = self.stage_of(tag + _STARTED) is Stage.RUNNING
+        self.unacked.set_aside(tag + _STARTED if is_marked else tag, "a task whose child was lost")
+
     def return_undelivered(self) -> None:
         """Moves the rest of the last batch back to the front of its queues."""
         if tags := [message["properties"]["delivery_tag"] for message, _ in self.undelivered]:
@@ -349,6 +355,12 @@ class Deliveries(kombu_redis.QoS):
             virtual.QoS.ack(self, tag)
 
 
+def deliveries_of(message: Any) -> Deliveries | None:
+    """Returns None for a message from another transport."""
+    deliveries = getattr(getattr(message, "channel", None), "qos", None)
+    return deliveries if isinstance(deliveries, Deliveries) else None
+
+
 def _starts_once(request: Any) -> bool:
     return not (request.task.acks_late or request.acknowledged)
 
@@ -368,8 +380,7 @@ def _eta_s(headers: Any) -> float:
 
 def _note_request(sender: Any, request: Any, **_: object) -> None:
     """A custom strategy may announce a request that has no message."""
-    channel = getattr(getattr(request, "message", None), "channel", None)
-    if isinstance(deliveries := getattr(channel, "qos", None), Deliveries):
+    if deliveries := deliveries_of(getattr(request, "message", None)):
         deliveries.note_request(request, sender)
 
 

@@ -33,12 +33,12 @@ from billiard.einfo import ExceptionInfo
 from billiard.pool import ApplyResult
 from celery import signals
 from celery.concurrency import prefork, solo, thread
-from celery.exceptions import Reject, Retry, TaskRevokedError, WorkerShutdown, WorkerTerminate
+from celery.exceptions import Ignore, Reject, Retry, TaskRevokedError, WorkerShutdown, WorkerTerminate
 from celery.worker import state as worker_state
 from celery.worker.request import Request
 
-from quorate.celery.deliveries import Deliveries, Stage
-from quorate.celery.lost import report_invalid, report_lost
+from quorate.celery.deliveries import Stage, deliveries_of
+from quorate.celery.lost import Verdict, judge, report_invalid, report_lost
 from quorate.celery.shared import log
 
 RETURN_PAUSE_S = 1.0
@@ -48,6 +48,7 @@ _corrected_pools = weakref.WeakSet[Any]()
 _on_way_to_pool = ContextVar[Any]("on_way_to_pool", default=None)
 """The request that is being submitted. Once the pool has it, only its callbacks settle it."""
 _celery_revoked = Request.revoked
+_celery_success = getattr(Request, "_success_was_stored", lambda _: False)  # since 5.7
 
 
 def _settle(request: Any, *, has_outcome: bool) -> None:
@@ -72,29 +73,24 @@ def _return_to_queue(request: Any) -> None:
         request.reject(requeue=True)
 
 
-def _deliveries_of(request: Any) -> Deliveries | None:
-    deliveries = getattr(getattr(request.message, "channel", None), "qos", None)
-    return deliveries if isinstance(deliveries, Deliveries) else None
-
-
 def _finish(request: Any, *, is_cut_short: bool = False, may_wait: bool = True) -> None:
     """Ends a run. Without `acks_late`, a task that was cut short counts as lost (see `lost`)."""
     is_cut_short |= request._already_cancelled  # noqa: SLF001 - by a cold shutdown
-    if deliveries := _deliveries_of(request):
+    if deliveries := deliveries_of(request.message):
         is_lost = is_cut_short and request.id not in worker_state.revoked
         deliveries.finish(request.message.delivery_tag, is_lost=is_lost, may_wait=may_wait)
 
 
 def _start(request: Any, *, is_unsent: Callable[[], bool]) -> bool:
     """Returns whether a task may start, and otherwise drops it."""
-    if (deliveries := _deliveries_of(request)) and deliveries.start({request: is_unsent}):
+    if (deliveries := deliveries_of(request.message)) and deliveries.start({request: is_unsent}):
         _drop(request)
         return False
     return True
 
 
 def _is_redelivered(request: Any) -> bool:
-    deliveries = _deliveries_of(request)
+    deliveries = deliveries_of(request.message)
     return deliveries is not None and deliveries.is_redelivered(request.message)
 
 
@@ -119,7 +115,7 @@ def _call(request: Any, handler: Callable[..., object], *arguments: Any) -> bool
 
 def _revoked(request: Any) -> Any:
     """Replaces `Request.revoked`. Celery skips the task if the result is true."""
-    deliveries = _deliveries_of(request)
+    deliveries = deliveries_of(request.message)
     is_lost = deliveries and deliveries.stage_of(request.message.delivery_tag) is Stage.LOST
     if is_lost and request.id not in worker_state.revoked:
         return False  # it has started, so it fails as lost even if it has expired since then
@@ -159,6 +155,16 @@ def _submit(request: Any, execute: Any, *arguments: Any, **options: Any) -> Any:
 # ------------------------------------------------------------------ in the pool
 
 
+def _success_was_stored(request: Any) -> Any:
+    """Replaces Celery's check after a child's death, which believes any success with this id."""
+    if (stored := _celery_success(request)) and (deliveries := deliveries_of(request.message)):
+        if (verdict := judge(request, stored)) is Verdict.LOST:
+            return False
+        if verdict is Verdict.UNKNOWN:
+            deliveries.keep_dead_letter(request.message.delivery_tag)
+    return stored
+
+
 class _Run:
     """Receives a pool's callbacks for one request, and passes them on to Celery's handlers."""
 
@@ -173,8 +179,8 @@ class _Run:
             _settle(self._request, has_outcome=True)
             error = outcome[1].exception if outcome[0] else None
             error = getattr(error, "exc", error)  # billiard wraps it
-            # After a crash, the state `RETRY` would not say which run has stored it.
-            may_wait = not isinstance(error, Retry)
+            # After a crash, the state of a retry or a replacement would hide this run's end.
+            may_wait = not isinstance(error, Retry | Ignore)
             is_cut_short = isinstance(error, Reject) and bool(error.requeue)
             _finish(self._request, is_cut_short=is_cut_short, may_wait=may_wait)
 
@@ -268,7 +274,7 @@ class _UnsentJobs:
     def _release(self) -> None:
         known = self._children._cache.values()  # noqa: SLF001 - a restart discards unsent jobs
         held, self._held = [each for each in self._held if each[0] in known], []
-        for deliveries, group in groupby(held, lambda each: _deliveries_of(each[0].request)):
+        for deliveries, group in groupby(held, lambda each: deliveries_of(each[0].request.message)):
             jobs = dict(group)
             starts = {job.request: is_unsent for job, is_unsent in jobs.items()}
             refused = deliveries.start(starts) if deliveries else []
@@ -335,7 +341,7 @@ def _watch_request(sender: Any, request: Any, **_: object) -> None:
         _correct_pool(sender)
     if not isinstance(request, Request):  # a custom strategy may announce something else
         return
-    deliveries, tag = _deliveries_of(request), request.message.delivery_tag
+    deliveries, tag = deliveries_of(request.message), request.message.delivery_tag
     if deliveries and deliveries.stage_of(tag) is Stage.LOST:
         request.execute_using_pool = partial(_skip, sender, request)
         if not report_lost(request):
@@ -347,10 +353,12 @@ def _watch_request(sender: Any, request: Any, **_: object) -> None:
 
 def _fail_rejected(sender: Any, message: Any, exc: Exception | None, **_: object) -> None:
     """Celery only logs an invalid task, such as one whose serializer the worker does not accept."""
-    if exc and isinstance(getattr(message.channel, "qos", None), Deliveries):
-        report_invalid(sender.app, message.headers.get("id"), type(exc).__name__)
+    if exc and deliveries_of(message):
+        reply_to = message.properties.get("reply_to")
+        report_invalid(sender.app, message.headers.get("id"), type(exc).__name__, reply_to)
 
 
 Request.revoked = _revoked
+Request._success_was_stored = _success_was_stored  # noqa: SLF001
 signals.task_rejected.connect(_fail_rejected)
 signals.task_received.connect(_watch_request)
