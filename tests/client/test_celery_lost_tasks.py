@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+from importlib.util import find_spec
 
 import celery
 import pytest
@@ -285,3 +286,98 @@ def test_full_list_logs_what_it_drops_but_no_content(node, store, caplog):
     assert (len(kept), kept[0], kept[-1]) == (MAX_DEAD_LETTERS, b"secret", b"1")
     assert "dropped the oldest message" in caplog.text
     assert "secret" not in caplog.text
+
+
+# ------------------------------------------------------------------ own strategies
+
+BATCHES = """
+import celery_batches
+
+@app.task(name="batch", base=celery_batches.Batches, flush_every=2, flush_interval=1000)
+def batch(requests):
+    "Stores the first result at once, and none for the second request."
+    requests.sort(key=lambda each: each.args)  # they may have been requeued in any order
+    app.backend.mark_as_done(requests[0].id, "stored", request=requests[0])
+    record("start", requests[1].args[0])
+    while not os.path.exists(requests[1].args[0]):
+        time.sleep(0.02)
+"""
+needs_batches = pytest.mark.skipif(not find_spec("celery_batches"), reason="needs celery-batches")
+
+
+def start_batch(fleet, store, *options, **settings):
+    results = [fleet.app.send_task("batch", [name]) for name in ("done", "slow")]
+    worker = fleet.start_worker(*options, prelude=BATCHES, worker_lost_wait=0.1, **settings)
+    fleet.wait_for("start", "slow")
+    if not settings.get("task_acks_late", True):
+        eventually(lambda: all(b".started" in tag for tag in store.hkeys("unacked")), "the marks")
+    return worker, results
+
+
+@needs_batches
+@pytest.mark.parametrize("pool", ["prefork", "threads"])
+def test_batch_of_a_killed_worker_fails_and_a_finished_one_does_not(fleet, store, pool):
+    doomed, (done, slow) = start_batch(fleet, store, f"--pool={pool}", **EARLY)
+    assert store.hlen("unacked") == 2
+    fleet.kill(doomed)
+    fleet.start_worker(f"--pool={pool}", prelude=BATCHES, **EARLY)
+    assert isinstance(slow.get(HANG_S, propagate=False), WorkerLostError)
+
+    fleet.unblock("quick")
+    _, quick = (fleet.app.send_task("batch", [name]) for name in ("done", "quick"))
+    fleet.wait_for("start", "quick")
+    eventually(lambda: not store.exists("unacked", LOST), "no task is left")
+    assert (done.get(HANG_S), quick.state) == ("stored", "PENDING")
+    assert (store.llen("unacked_dead:celery"), fleet.starts()) == (1, {"slow": 1, "quick": 1})
+
+
+@needs_batches
+@pytest.mark.parametrize("acks_late", [False, True])
+def test_batch_of_a_killed_child_fails(fleet, store, acks_late):
+    settings = {"task_acks_late": acks_late, "task_reject_on_worker_lost": False}
+    _, (done, slow) = start_batch(fleet, store, **settings)
+    os.kill(fleet.events("start")["slow"][0][0], signal.SIGKILL)
+    assert isinstance(slow.get(HANG_S, propagate=False), WorkerLostError)
+    eventually(lambda: not store.exists("unacked", LOST), "no task is left")
+    assert (done.get(HANG_S), store.llen("unacked_dead:celery")) == ("stored", 1)
+
+
+@needs_batches
+def test_batch_of_a_killed_child_runs_again_if_its_settings_say_so(fleet, store):
+    start_batch(fleet, store)
+    os.kill(fleet.events("start")["slow"][0][0], signal.SIGKILL)
+    fleet.unblock("slow")
+    eventually(lambda: fleet.starts() == {"slow": 2}, "the second run")
+    eventually(lambda: not store.exists("unacked", "unacked_dead:celery"), "no task is left")
+
+
+OWN_STRATEGY = """
+def own_strategy(task, app, worker):
+    "It announces no request, and handles its job's errors itself."
+    def handle(message, body, ack, reject, callbacks):
+        worker.pool.apply_async(
+            task,
+            message.decode()[0],
+            accept_callback=lambda *_: ack(None, ()),
+            error_callback=lambda _: record("handled", "error"),
+        )
+    return handle
+
+@app.task(name="own", Strategy="tasks:own_strategy")
+def own(name):
+    block(name)
+"""
+
+
+def test_task_with_its_own_strategy_fails_with_its_child_and_only_then(fleet, store):
+    lost, finished = (fleet.app.send_task("own", [name]) for name in ("lost", "finished"))
+    fleet.unblock("finished")
+    fleet.start_worker(prelude=OWN_STRATEGY, worker_lost_wait=0.1, **EARLY)
+    fleet.wait_for("start", "lost")
+    fleet.wait_for("end", "finished")
+    os.kill(fleet.events("start")["lost"][0][0], signal.SIGKILL)
+    assert isinstance(lost.get(HANG_S, propagate=False), WorkerLostError)
+    fleet.wait_for("handled", "error")
+    eventually(lambda: not store.exists("unacked", LOST), "no task is left")
+    assert (finished.state, store.llen("unacked_dead:celery")) == ("PENDING", 1)
+    assert fleet.starts() == {"lost": 1, "finished": 1}

@@ -16,6 +16,7 @@ Celery imports this package for that URL; Quorate itself does not need Celery.
 | `leases`           | decides when a dead worker's task returns to its queue         |
 | `lost`             | fails a dead worker's task that must not start again           |
 | `pools`            | settles the tasks that Celery leaves unsettled                 |
+| `strategies`       | reports the lost tasks of add-ons such as celery-batches       |
 | `prefork`          | corrects the shutdown of Celery's default pool                 |
 | `events`           | sends a worker's events in batches                             |
 | `backend`          | adapts Celery's result backend for Redis, and stores results   |

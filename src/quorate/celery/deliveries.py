@@ -144,10 +144,9 @@ class Deliveries(kombu_redis.QoS):
 
     def _stop_unless_needed(self) -> None:
         """A running task outlives its channel if Celery restarts the worker's consumer."""
-        if not self._is_closed or self._keeper is None:
-            return
-        if Stage.RUNNING not in map(self.stage_of, self._by_tag.copy()):
-            self._keeper.stop()
+        keeper = self._keeper if self._is_closed else None
+        if keeper and Stage.RUNNING not in map(self.stage_of, self._by_tag.copy()):
+            keeper.stop()
             self.unacked.close()
 
     # ------------------------------------------------------------------ taking
@@ -292,7 +291,6 @@ class Deliveries(kombu_redis.QoS):
             self._forget(delivery_tag)
 
     def keep_dead_letter(self, tag: str) -> None:
-        """Sets aside the record of a task that Celery is about to settle without a report."""
         is_marked = self.stage_of(tag + _STARTED) is Stage.RUNNING
         self.unacked.set_aside(tag + _STARTED if is_marked else tag, "a task whose child was lost")
 

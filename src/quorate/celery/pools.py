@@ -31,15 +31,24 @@ from typing import Any, NoReturn
 
 from billiard.einfo import ExceptionInfo
 from billiard.pool import ApplyResult
-from celery import signals
+from celery import Task, signals
 from celery.concurrency import prefork, solo, thread
-from celery.exceptions import Ignore, Reject, Retry, TaskRevokedError, WorkerShutdown, WorkerTerminate
+from celery.exceptions import (
+    Ignore,
+    Reject,
+    Retry,
+    TaskRevokedError,
+    WorkerShutdown,
+    WorkerTerminate,
+)
 from celery.worker import state as worker_state
+from celery.worker.consumer import Consumer
 from celery.worker.request import Request
 
 from quorate.celery.deliveries import Stage, deliveries_of
 from quorate.celery.lost import Verdict, judge, report_invalid, report_lost
 from quorate.celery.shared import log
+from quorate.celery.strategies import watch_job, watch_strategy
 
 RETURN_PAUSE_S = 1.0
 """Keeps a task that is always cut short from running in a tight loop."""
@@ -48,7 +57,8 @@ _corrected_pools = weakref.WeakSet[Any]()
 _on_way_to_pool = ContextVar[Any]("on_way_to_pool", default=None)
 """The request that is being submitted. Once the pool has it, only its callbacks settle it."""
 _celery_revoked = Request.revoked
-_celery_success = getattr(Request, "_success_was_stored", lambda _: False)  # since 5.7
+_celery_update_strategies = Consumer.update_strategies
+_celery_success: Any = getattr(Request, "_success_was_stored", lambda _: False)  # since 5.7
 
 
 def _settle(request: Any, *, has_outcome: bool) -> None:
@@ -291,14 +301,17 @@ class _UnsentJobs:
 
 
 def _correct_pool(worker: Any) -> None:
-    pool = worker.pool
+    if (pool := worker.pool) in _corrected_pools:
+        return
+    _corrected_pools.add(pool)
     celery_apply = pool.on_apply
     unsent = _UnsentJobs(worker) if worker.hub and isinstance(pool, prefork.TaskPool) else None
     is_local = pool.is_green or isinstance(pool, solo.TaskPool | thread.TaskPool)
 
     def apply(target: Any, *arguments: Any, **options: Any) -> Any:
         if (request := _on_way_to_pool.get()) is None:  # an extension is using the pool
-            return celery_apply(target, *arguments, **options)
+            job_arguments = arguments[0] if arguments else ()
+            return celery_apply(target, *arguments, **watch_job(job_arguments, options))
         handlers, result = options.copy(), None
 
         def is_unsent() -> bool:  # a child starts its task before this process learns of that
@@ -335,10 +348,16 @@ def _terminate_worker(*_: object) -> NoReturn:
     raise WorkerTerminate(1)
 
 
+def _update_strategies(worker: Any) -> None:
+    _celery_update_strategies(worker)
+    for task in worker.app.tasks.values():
+        if task.Strategy != Task.Strategy:
+            _correct_pool(worker)  # the strategy may not announce its requests
+            watch_strategy(task, worker)
+
+
 def _watch_request(sender: Any, request: Any, **_: object) -> None:
-    if sender.pool not in _corrected_pools:
-        _corrected_pools.add(sender.pool)
-        _correct_pool(sender)
+    _correct_pool(sender)
     if not isinstance(request, Request):  # a custom strategy may announce something else
         return
     deliveries, tag = deliveries_of(request.message), request.message.delivery_tag
@@ -358,6 +377,7 @@ def _fail_rejected(sender: Any, message: Any, exc: Exception | None, **_: object
         report_invalid(sender.app, message.headers.get("id"), type(exc).__name__, reply_to)
 
 
+Consumer.update_strategies = _update_strategies
 Request.revoked = _revoked
 Request._success_was_stored = _success_was_stored  # noqa: SLF001
 signals.task_rejected.connect(_fail_rejected)
