@@ -42,6 +42,8 @@ WRITES = 1_000
 GIVE_UP_S = 120.0
 FAULTS = {"killed": signal.SIGKILL, "frozen": signal.SIGSTOP}
 
+Figures = dict[str, str]
+
 
 def receive(subscribers: Sequence[socket.socket]) -> None:
     """Waits until each subscriber has received something."""
@@ -93,8 +95,8 @@ def set_ms(client: redis.Redis) -> float:
     return (time.perf_counter() - began) * 1e3
 
 
-def measure_calm(systems: Sequence[System], entrances: Sequence[System], count: int) -> float:
-    """Prints the costs without faults, and returns the CPU time of one message."""
+def measure_calm(systems: Sequence[System], entrances: Sequence[System], count: int) -> Figures:
+    """Returns the costs without faults."""
 
     def cpu_s() -> float:
         return sum(each.cpu_s for each in systems)
@@ -114,16 +116,16 @@ def measure_calm(systems: Sequence[System], entrances: Sequence[System], count: 
                 client.publish("news", bytes(100))
                 receive(subscribers)
                 times_s.append(cpu_s() - before)
-    print(
-        f"{systems[0].name}: idle {share:.1%} of a core ({empty_share:.1%} without subscribers); "
-        f"median SET {write_ms:.2f} ms ({empty_ms:.2f} ms without); "
-        f"one message to all takes {statistics.median(times_s) * 1e3:.0f} ms of CPU time",
-        flush=True,
-    )
-    return statistics.median(times_s)
+    return {
+        "idle, % of a core": f"{share * 100:.1f}",
+        "the same without subscribers": f"{empty_share * 100:.1f}",
+        "another client's median SET, ms": f"{write_ms:.2f}",
+        "that SET without subscribers, ms": f"{empty_ms:.2f}",
+        "CPU time of one message to all, ms": f"{statistics.median(times_s) * 1e3:,.0f}",
+    }
 
 
-def measure_fault(count: int, program: Sequence[str], fault: str) -> None:
+def measure_fault(count: int, program: Sequence[str], fault: str) -> Figures:
     with (
         proxied(count, program) as (cluster, proxies),
         subscribed(proxies, count) as subscribers,
@@ -143,11 +145,10 @@ def measure_fault(count: int, program: Sequence[str], fault: str) -> None:
             receiving.result()
         finally:
             os.kill(pid, signal.SIGKILL)
-        print(
-            f"leader {fault}: all have resumed after {time.perf_counter() - began:.1f} s; "
-            f"the slowest SET after the message took {slowest_ms:.0f} ms",
-            flush=True,
-        )
+        return {
+            f"leader {fault}: all have resumed after, s": f"{time.perf_counter() - began:.1f}",
+            f"leader {fault}: slowest SET meanwhile, ms": f"{slowest_ms:,.0f}",
+        }
 
 
 def main() -> None:
@@ -157,15 +158,17 @@ def main() -> None:
     arguments = parser.parse_args()
     count, (_, most_files) = arguments.subscribers, resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
-    with Redis(DIRECTORY) as theirs:
-        with connect(theirs) as client:
+    with Redis(DIRECTORY) as server:
+        with connect(server) as client:
             client.config_set("maxclients", count + SPARE_CLIENTS)
-        theirs_s = measure_calm([theirs], [theirs], count)
+        theirs = measure_calm([server], [server], count)
     with proxied(count, arguments.version) as (cluster, proxies):
-        ours_s = measure_calm([cluster, *proxies], proxies, count)
-    print(f"with {len(proxies)} proxies, a message takes {ours_s / theirs_s:.1f} times as much")
+        ours = measure_calm([cluster, *proxies], proxies, count)
     for fault in FAULTS:
-        measure_fault(count, arguments.version, fault)
+        ours |= measure_fault(count, arguments.version, fault)
+    print(f"{count:,} subscribers, {len(proxies)} proxies\n\n| | Quorate | Redis |\n|---|---|---|")
+    for name, figure in ours.items():
+        print(f"| {name} | {figure} | {theirs.get(name, '')} |")
 
 
 if __name__ == "__main__":

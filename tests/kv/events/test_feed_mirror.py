@@ -65,7 +65,7 @@ CALLS = [
     for each in calls.split(";")
 ]
 WITHOUT_CHANGES = {
-    *("PUBLISH", "SPUBLISH", "QUORATE.FEED", "QUORATE.TOKEN"),
+    *("PUBLISH", "SPUBLISH", "QUORATE.FEED", "QUORATE.PENDING", "QUORATE.TOKEN"),
     *("XACK", "XAUTOCLAIM", "XCLAIM", "XREADGROUP"),
 }
 families = [
