@@ -9,7 +9,7 @@ from tests.client.pipelines.memory_driver import started
 from tests.node.memory_cluster import SECOND
 
 from quorate.client.clerk.transactions import run_async_transaction, run_transaction
-from quorate.client.core.errors import CommandError, error_of
+from quorate.client.core.errors import CommandError, OutcomeUnknownError, error_of
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
 from quorate.wire.announcement import Levels
@@ -155,16 +155,44 @@ def test_function_of_the_wrong_kind():
         asyncio.run(run_async_transaction(lambda _: None, None))
 
 
-def test_acknowledging_works_below_the_level_that_checks_it():
+def below_the_pending_check(*, loses_reply=False):
+    """Returns a client and an `execute` for a cluster that lacks `QUORATE.PENDING`."""
     cluster = started(levels=Levels(1, Since.PENDING_ENTRIES - 1))
     client = cluster.leader.connect()
 
-    def execute(operation):
-        client.send(*operation.arguments)
+    def call(*arguments):
+        client.send(*arguments)
         cluster.run(SECOND // 10)
         (reply,) = client.take_replies()
-        if isinstance(reply, Exception):
-            raise error_of(ErrorReply(*str(reply).split(" ", 1)))
-        return operation.result_of(reply)
+        return reply
 
-    assert run_transaction(lambda t: t.stream("s").acknowledge("g", "1-1"), execute).result == 0
+    def execute(operation):
+        if not isinstance(reply := call(*operation.arguments), Exception):
+            return operation.result_of(reply)
+        error = error_of(ErrorReply(*str(reply).split(" ", 1)))
+        if loses_reply and operation.is_write:
+            raise OutcomeUnknownError(f"sent before without a reply, then refused: {error}")
+        raise error
+
+    return call, execute
+
+
+def acknowledge(t):
+    return t.stream("s").acknowledge("g", "1-1")
+
+
+def test_acknowledging_works_below_the_level_that_checks_it():
+    _, execute = below_the_pending_check()
+    assert run_transaction(acknowledge, execute).result == 0
+
+
+def test_below_that_level_a_lost_connection_leaves_no_doubt_while_the_entry_is_pending():
+    call, execute = below_the_pending_check(loses_reply=True)
+    with pytest.raises(OutcomeUnknownError):  # `XPENDING` fails
+        run_transaction(acknowledge, execute)
+    call(b"XADD", b"s", b"1-1", b"amount", b"30")
+    call(b"XGROUP", b"CREATE", b"s", b"g", b"0")
+    call(b"XREADGROUP", b"GROUP", b"g", b"worker", b"STREAMS", b"s", b">")
+    assert run_transaction(acknowledge, execute).result == 1
+    with pytest.raises(OutcomeUnknownError):  # the lost attempt may have acknowledged it
+        run_transaction(acknowledge, execute)

@@ -24,7 +24,9 @@ from quorate.client.core.clerk.arguments import encode
 from quorate.client.core.clerk.operations import Operation, TransactionBasis, publish
 from quorate.client.core.clerk.pending import Pending
 from quorate.client.core.clerk.transactions import TransactionRun, read, read_types
-from quorate.client.core.errors import ClerkError, CommandError
+from quorate.client.core.errors import ClerkError
+from quorate.client.drivers.asynchronous import await_plan
+from quorate.client.drivers.blocking import run_plan
 
 
 class _BaseTransaction[ModeT: Mode](HandleSource[ModeT]):
@@ -130,12 +132,7 @@ def run_transaction[Result](
             for requirement in run.requirements:
                 if (error := InTransaction(run, execute).read(requirement)) is not None:
                     raise error
-            commit = run.commit()
-            try:
-                is_done = commit is None or execute(commit)
-            except CommandError as rejection:
-                is_done = execute(run.commit_after(rejection))
-            if is_done:
+            if run_plan(run.finish(), execute):
                 return result
 
 
@@ -165,10 +162,5 @@ async def run_async_transaction[Result](
             for requirement in run.requirements:
                 if (error := await InAsyncTransaction(run, execute).read(requirement)) is not None:
                     raise error
-            commit = run.commit()
-            try:
-                is_done = commit is None or await execute(commit)
-            except CommandError as rejection:
-                is_done = await execute(run.commit_after(rejection))
-            if is_done:
+            if await await_plan(run.finish(), execute):
                 return result

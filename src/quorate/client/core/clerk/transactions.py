@@ -25,13 +25,14 @@ from typing import Any
 import msgspec
 
 from quorate.client.core.clerk.arguments import encode, too_large
-from quorate.client.core.clerk.operations import Operation, set_command
+from quorate.client.core.clerk.operations import Operation, Plan, set_command
 from quorate.client.core.clerk.pending import Pending
 from quorate.client.core.clerk.replies import UnexpectedReplyError, strings, value_or_none
 from quorate.client.core.errors import (
     ClerkError,
     CommandError,
     NotPendingError,
+    OutcomeUnknownError,
     PartlyExecutedError,
     error_of,
 )
@@ -41,6 +42,7 @@ from quorate.wire.resp_limits import LARGEST_REQUEST_BYTES
 
 _MISSING = b"none"  # the type name of a missing key
 _PENDING = b"QUORATE.PENDING"
+_LACKS_PENDING = f"ERR unknown command '{_PENDING.decode()}'"
 
 
 class Reading(msgspec.Struct, frozen=True):
@@ -220,17 +222,35 @@ class TransactionRun:
             raise too_large("transaction", LARGEST_REQUEST_BYTES)
         return Operation(tuple(arguments), True, self._take_results)
 
-    def commit_after(self, error: CommandError) -> Operation[bool]:
-        """Returns another `commit` if the first needs a later feature level. Otherwise raises."""
-        _, is_not_pending, reason = str(error).partition("NOTPENDING ")
-        if is_not_pending:
-            raise NotPendingError(f"nothing was written, because {reason}") from None
-        if not str(error).startswith(f"ERR unknown command '{_PENDING.decode()}'"):
-            raise error
+    def finish(self) -> Plan[bool]:
+        """Executes `commit`, and returns its result. Omits the guards if the cluster lacks them."""
+        if (commit := self.commit()) is None:
+            return True
+        try:
+            return bool((yield commit))
+        except CommandError as error:
+            _, is_not_pending, reason = str(error).partition("NOTPENDING ")
+            if is_not_pending:
+                raise NotPendingError(f"nothing was written, because {reason}") from None
+            if not str(error).startswith(_LACKS_PENDING):
+                raise
+        except OutcomeUnknownError as error:
+            # An earlier attempt got no reply, and the level may have been raised meanwhile. But
+            # that attempt is fenced before any read, and would have acknowledged the entry.
+            if _LACKS_PENDING not in str(error) or not (yield from self._is_still_pending()):
+                raise
         self._guards = []
-        commit = self.commit()
-        assert commit is not None
-        return commit
+        return (yield from self.finish())
+
+    def _is_still_pending(self) -> Plan[bool]:
+        """Whether the first entry that the run acknowledges is certainly pending."""
+        _, key, group, entry_id, *_ = self._guards[0]
+        start = entry_id if b"-" in entry_id else entry_id + b"-0"
+        arguments = b"XPENDING", key, group, start, start, b"1"
+        try:
+            return bool((yield Operation(arguments, False, bool)))
+        except ClerkError:
+            return False
 
     def _if_unchanged(self) -> list[bytes]:
         """Returns the start of `QUORATE.EXEC`, which lists the keys that must be unchanged."""
