@@ -292,11 +292,12 @@ $(JOBS_INSTALLED): $(INSTALLED) constraints/bench.txt package.json .node-version
 	.ci/install-libraries $(VENV)/bin/python $(JOBS_VENV) pinned
 	@touch $@
 
+# celery-batches does not support the latest Celery, so its tests run only here.
 $(LOWEST_INSTALLED): $(INSTALLED) scripts/lowest_versions
 	$(RUN) venv --clear $(LOWEST_VENV)
 	$(VENV)/bin/python scripts/lowest_versions > $(LOWEST_VENV)/constraints.txt
 	$(LOWEST_VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile \
-	    --constraint $(LOWEST_VENV)/constraints.txt --editable '.[celery,test]'
+	    --constraint $(LOWEST_VENV)/constraints.txt --editable '.[celery,test]' celery-batches
 	@touch $@
 
 $(FUZZ_INSTALLED): $(INSTALLED) constraints/fuzz.txt
