@@ -233,7 +233,7 @@ def test_restored_cluster_gets_no_late_message():
     set_origin(rig.cluster, SUCCESSOR)
     rig.unreachable = set()
     rig.until(lambda: rig.metric("lost_messages_total") == 1, 0.1)
-    assert channel.publisher.call("PUBLISH c 2") == [0]
+    assert channel.publisher.call("PUBLISH other 2") == [0]
     assert "may have missed messages" in notices(rig)
 
 

@@ -16,6 +16,7 @@ from quorate.codec.batch import Submission, decode_batch, decode_results
 from quorate.codec.log import decode_record
 from quorate.kv.catalogue import COMMANDS
 from quorate.kv.formats.entries import MALFORMED_REPLY, LoggedCommand, LongTransaction, is_failure
+from quorate.kv.formats.subscriptions import CountNamedSubscribers
 from quorate.kv.machine import KeyValueMachine
 from quorate.kv.writes import AnyWrite, decode_write
 from quorate.raft.entry import EntryKind
@@ -133,6 +134,7 @@ def test_log_of_level_7_has_every_kind_of_entry(entries_of_level_7):
 @pytest.mark.long
 def test_log_of_level_7_has_a_success_of_every_kind_of_write(writes_of_level_7):
     expected = set(get_args(AnyWrite)) - {LongTransaction}  # another view of `LoggedTransaction`
+    expected.remove(CountNamedSubscribers)  # since level 12
     assert {type(write) for write, reply in writes_of_level_7 if not is_failure(reply)} == expected
 
 

@@ -37,7 +37,10 @@ def test_parts_of_the_proxy_assign_only_to_their_own_state():
         "late_messages": {"backlog", "session"},
         "shared": {"self._meter"},
         "open_transaction": {"self._state", "state"},
-        "pinned": {"self._connections", "self._request", "self.core"},
+        "pinned": {
+            *("self._connections", "self._driver", "self._request"),
+            *("self.core", "core.subscriptions.heartbeat"),
+        },
         "waiters": {"calls"},
     }
     for path in (ROOT / "src/quorate/proxy/core").rglob("*.py"):

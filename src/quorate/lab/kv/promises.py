@@ -27,8 +27,8 @@ WRITES = 300
 SESSIONS = SessionLimits(client_sessions=20, protected_ms=0, ttl_ms=3_000)
 MAX_STATE = 200
 """The size limit in bytes for a state with one key, and one session or one session per server."""
-MAX_SESSION = 30
-"""The size limit in bytes for each additional session."""
+MAX_SESSION = 45
+"""The size limit in bytes for each additional session, with its sequence numbers of 9 bytes."""
 
 
 async def stale_read(world: LabWorld, setup: Setup) -> None:
