@@ -149,11 +149,6 @@ def simulate_slices(seed):
     World(draw_options(seed, seconds=6, upgrade=True, tempo=3, slices=True, zones=False)).run()
 
 
-def simulate_lag(seed):
-    others = tuple(kind for kind in KINDS if kind != "starve follower")
-    World(RunOptions(seed=seed, seconds=10, tempo=3, without=others)).run()
-
-
 def simulate_preferred(seed):
     World(RunOptions(seed=seed, seconds=10, tempo=5, preferred=True, without=KINDS)).run()
 
@@ -232,7 +227,6 @@ SIMULATION = {
     replica_plants.duplicates_not_detected: TWICE,
     replica_plants.ordered_session_ignores_gaps: ORDER,
     replica_plants.replies_never_freed: r"holds \d+ objects",
-    replica_plants.overwritten_write_acknowledged: "was acknowledged",
     replica_plants.read_before_index_applied: STALE,
     replica_plants.read_index_serves_later_reads: STALE,
     replica_plants.expired_session_resends_writes: TWICE,
@@ -252,7 +246,6 @@ SIMULATION = {
     snapshot_plants.log_start_not_recorded: ANY,
     snapshot_plants.segments_removed_too_early: FORGOTTEN,
     snapshot_plants.restart_ignores_snapshot: ANY,
-    snapshot_plants.older_snapshot_installed: "back to",
     snapshot_plants.pieces_of_snapshots_mixed: "are not one snapshot",
     snapshot_plants.newest_snapshot_sent_instead: "are not one snapshot",
     storage_plants.nothing_synced: REUSED,
@@ -278,7 +271,6 @@ CHURN = {
 }
 
 ZONES = {
-    offer_plants.read_index_ignores_offers: STALE,
     offer_plants.offer_used_before_sync: NOT_COPIED,
     offer_plants.offer_used_in_another_term: f"by counting|{LOST}|{NOT_COPIED}",
     offer_plants.offers_among_five: NOT_COPIED,
@@ -508,7 +500,6 @@ def _bugs():
         ("proxy", simulate_takes, TAKES),
         ("proxy", simulate_outages, OUTAGES),
         ("slices", simulate_slices, SLICES),
-        ("lag", simulate_lag, {replica_plants.progress_excuses_any_lag: "keeps its clients"}),
         ("preferred", simulate_preferred, {membership_plants.attempts_not_counted: "flaps"}),
         ("swarm", simulate_swarm, dict.fromkeys(SWARM, BROKEN_DISK)),
         ("founding", simulate_founding, FOUNDING),

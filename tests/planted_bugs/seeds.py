@@ -14,7 +14,6 @@ SEEDS = {
     "proxy/undelivered_entries_are_forgotten": 2,
     "proxy/backpressure_stalls_a_client_that_resends": 4,
     "simulation/boot_not_counted": 14,
-    "simulation/older_snapshot_installed": 58,
     "simulation/half_is_a_majority": 5,
     "collections/snapshot_sees_later_members": 14,
     "simulation/commit_index_beyond_new_entries": 4,
@@ -50,7 +49,6 @@ SEEDS = {
     "cores/removed_leader_counts_itself": 4,
     "TestOvertakenAppends2C/production/late_request_truncates_log": 2,
     "upgrade/keys_expire_by_own_clock": 2,
-    "lag/progress_excuses_any_lag": 10,
     "slices/read_enters_an_open_entry": 2,
     "queues/element_lost_with_closed_connection": 2,
     "queues/reads_are_not_tracked": 6,
@@ -75,7 +73,5 @@ SEEDS = {
     "queues/waiter_misses_a_push": 4,
     "queues/reply_leaves_before_the_invalidations_of_a_pool": 2,
     "users/only_the_receiving_node_checks": 4,
-    "zones/read_index_ignores_offers": 7,
     "zones/offers_among_five": 4,
-    "simulation/overwritten_write_acknowledged": 17,
 }

@@ -24,11 +24,13 @@ from tests.incidents import (
 )
 from tests.kv.data import test_packed_deadlines
 from tests.node.features.pubsub import test_resuming
+from tests.node.upkeep import test_far_behind
 from tests.planted_bugs.catalogue import describe_failure
 from tests.planted_bugs.plants import (
     collection_plants,
     coordination_plants,
     membership_plants,
+    offer_plants,
     proxy_plants,
     queue_plants,
     raft_plants,
@@ -38,7 +40,7 @@ from tests.planted_bugs.plants import (
 )
 from tests.planted_bugs.plants import scenario_plants as plants
 from tests.proxy import test_recovery
-from tests.raft import test_membership, test_paper, test_persistence
+from tests.raft import test_membership, test_offers, test_paper, test_persistence
 from tests.replica import test_replica, test_sessions
 from tests.simulated_clusters import test_snapshot_cycle
 from tests.simulator import test_operator
@@ -210,6 +212,16 @@ BUGS = [
         queue_plants.subscription_outlasts_a_snapshot,
         "has_gap",
         test_resuming.test_node_that_installed_a_snapshot_reports_a_gap,
+    ),
+    (
+        offer_plants.read_index_ignores_offers,
+        "2 != 3",
+        test_offers.test_read_waits_for_an_offered_entry_but_not_for_the_follower_that_got_the_offer,
+    ),
+    (
+        replica_plants.progress_excuses_any_lag,
+        "False = all",
+        partial(test_far_behind.test_follower_behind_a_slow_line, "entries"),
     ),
     (coordination_plants.lease_counts_from_the_reply, "expires_at", answer_a_renewal_late),
 ]

@@ -101,16 +101,17 @@ def test_states_are_ordered_and_distinct(*, churn):
 # ---------------------------------------------------------------------- a run that fails
 
 
-def failing(plant, error):
-    """Returns the recording of the first run that fails because of a planted bug."""
+def failing(plant, error, text=""):
+    """Returns the recording of the first run that a planted bug makes fail with this text."""
     for seed in range(1, 11):
         recorder = RunRecorder()
         with pytest.MonkeyPatch.context() as patches:
             plant(patches)
             try:
                 run(seed, recorder)
-            except error:
-                return recorder.recording()
+            except error as failure:
+                if text in str(failure):
+                    return recorder.recording()
     pytest.fail("no run has failed")
 
 
@@ -146,9 +147,8 @@ def test_failure_without_name_is_attributed():
 @pytest.mark.long
 @pytest.mark.interpreted
 def test_contradictory_calls_are_marked():
-    recording = failing(replica_plants.duplicates_not_detected, HistoryError)
-    failure = recording.failure
-    assert "times in" in failure.text
+    recording = failing(replica_plants.duplicates_not_detected, HistoryError, "times in")
+    assert "times in" in recording.failure.text
     (call,) = [call for call in recording.calls if call.is_wrong]
     assert call.what.startswith("append ")
 
