@@ -273,3 +273,14 @@ def test_subscribers_of_a_dead_proxy_are_forgotten(with_node, limit_us):
     (kill_leader if with_node else break_connections)(rig)
     rig.run(limit_us / 1e6 + (2 if with_node else 0.1))
     assert count(rig) == 0
+
+
+def test_idle_single_node_forgets_subscribers_that_do_not_return():
+    """It sends no heartbeats to peers, so nothing else gives it turns."""
+    rig = Rig()
+    subscribe(rig, 3)
+    rig.unreachable = {*rig.cluster.addresses}
+    rig.crash()
+    rig.restart()
+    rig.run(MOVE_TIMEOUT_US / 1e6 + 1)
+    assert count(rig) == 0

@@ -50,6 +50,7 @@ from quorate.protocol.levels import Since
 from quorate.protocol.replies import NAME_TAKEN, Reply
 from quorate.protocol.sentinel import EVENT_CHANNELS
 from quorate.raft.configuration import NodeId
+from quorate.raft.deadlines import earliest
 from quorate.wire.resp_reply import encode_error, encode_push
 
 MAX_UNCONFIRMED: Final = 1_000
@@ -375,7 +376,10 @@ class Broker(NodePart):
     def deadline(self, now: int) -> int | None:
         if self._delivery.has_work or self._counts.has_work:
             return now
-        return self._replayer.due_at if self._replayer.waiting else self._counts.lingers_until
+        if self._replayer.waiting:
+            return self._replayer.due_at
+        check_at = None if self._cannot_serve else self._absent.due_at
+        return earliest(self._counts.lingers_until, check_at)
 
     def has_work(self, _turn: Turn) -> bool:
         return self._counts.has_changes

@@ -63,6 +63,7 @@ MAX_BATCHES: Final = 32
 MAX_FAREWELLS: Final = 100_000
 """Beyond this, the oldest are ignored. Those subscribers count until their moves time out."""
 LINGER_US: Final = 1_000_000
+_MOVER_LINGER_US: Final = 10_000_000
 
 OnChange = Callable[[SubscriptionChange, bool, int], None]
 """Called with an applied change, whether the table rejected it, and the current time."""
@@ -149,7 +150,7 @@ class CountWriter:
         """Queues the changes of a subscriber that has ended."""
         if subscriber.may_linger:
             is_moving = subscriber.unconfirmed and (subscriber.topics or subscriber.serial)
-            until = now + (MOVE_TIMEOUT_US if is_moving else LINGER_US)
+            until = now + (_MOVER_LINGER_US if is_moving else LINGER_US)
             heappush(self._lingering, (until, next(self._serials), changes))
         else:
             self.add(changes)
@@ -305,7 +306,7 @@ class CountWriter:
 class AbsentNodes:
     """Lets the leader drop the rows of nodes that are unresponsive or have left, and end moves.
 
-    It needs no deadline, because a leader's heartbeats cause regular turns.
+    A leader's heartbeats cause regular turns, but a single node has none. So moves have a deadline.
     """
 
     def __init__(self, raft: ServerState, writes: NodeWrites, election_timeout_us: int) -> None:
@@ -330,17 +331,21 @@ class AbsentNodes:
     def clear(self) -> None:
         self.since.clear()
 
+    @property
+    def due_at(self) -> int | None:
+        is_needed = NAMED in self.since and self._may_check
+        return self._checked_at + _CHECK_PERIOD_US if is_needed else None
+
+    @property
+    def _may_check(self) -> bool:
+        return self._raft.is_leader and not self._raft.handles_large_entry
+
     def advance(self, now: int) -> None:
-        raft = self._raft
-        if (
-            now < self._checked_at + _CHECK_PERIOD_US
-            or not raft.is_leader
-            or raft.handles_large_entry
-        ):
+        if now < self._checked_at + _CHECK_PERIOD_US or not self._may_check:
             return
         self._moving_us += min(now - self._checked_at, self._silent_us)  # a pause does not count
         self._checked_at = now
-        followers = raft.followers
+        followers = self._raft.followers
         for node, since in self.since.items():
             follower = followers.get(NodeId(node))
             is_absent = follower is None or follower.silent_us >= self._silent_us
