@@ -284,3 +284,14 @@ def test_idle_single_node_forgets_subscribers_that_do_not_return():
     rig.restart()
     rig.run(MOVE_TIMEOUT_US / 1e6 + 1)
     assert count(rig) == 0
+
+
+def test_later_moves_do_not_keep_a_vanished_subscriber_counted():
+    rig = Rig(3)
+    vanished, _ = subscribe(rig, 2)
+    vanished.client.pin.core.subscriptions.names[b"SUBSCRIBE"].clear()  # so it never returns
+    kill_leader(rig)
+    for _ in range(3):
+        rig.run(MOVE_TIMEOUT_US / 1e6 * 0.4)
+        rig.links.break_connections()
+    assert count(rig) == 1

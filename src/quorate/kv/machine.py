@@ -294,8 +294,7 @@ class KeyValueMachine:
         for name in [*named.by_name]:
             named.forget(name)
         named.take_displaced()
-        for node in [*named.since]:
-            named.drop(node, index=0)
+        named.since.clear()
         for node in [*self._keyspace.subscribers.nodes]:
             self._keyspace.subscribers.drop(node)
 

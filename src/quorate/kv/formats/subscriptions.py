@@ -80,7 +80,7 @@ class DropSubscribers(
     """Drops an absent node's rows, unless it has replaced them since; see `NodeRows.since`."""
 
     node: int
-    """`NAMED` stands for the subscriptions that are moving."""
+    """`NAMED` stands for the subscriptions that have been moving since `since`, or longer."""
     since: int
 
 
@@ -120,15 +120,17 @@ def change_subscribers(change: SubscriberChange, keyspace: Keyspace, level: int)
     named = keyspace.named_subscribers
     moved_at = named.since.get(NAMED, 0)
     keyspace.publisher.mark()
-    if isinstance(change, DropSubscribers):
+    if isinstance(change, DropSubscribers) and change.node == NAMED:
+        rows = named.end_moves(change.since)
+    elif isinstance(change, DropSubscribers):
         is_current = change.since > 0 and _since(change.node, keyspace) == change.since
         rows = _drop(change.node, keyspace) if is_current else 0
         if is_current:
             keyspace.events.add(SubscribersCounted(change.node, since=0, has_dropped=rows > 0))
     else:
         rows = _count(change, keyspace, level)
-    if named.since.get(NAMED, 0) not in {0, moved_at}:
-        keyspace.events.add(SubscribersCounted(NAMED, named.since[NAMED]))
+    if named.since.get(NAMED, 0) != moved_at:
+        keyspace.events.add(SubscribersCounted(NAMED, named.since.get(NAMED, 0)))
     return _ROW_STEPS * (1 + rows)
 
 
@@ -138,7 +140,7 @@ def _since(node: int, keyspace: Keyspace) -> int:
 
 def _drop(node: int, keyspace: Keyspace) -> int:
     dropped = keyspace.named_subscribers.drop(node, index=keyspace.clock.index)
-    return dropped if node == NAMED else dropped + keyspace.subscribers.drop(node)
+    return dropped + keyspace.subscribers.drop(node)
 
 
 def _count(write: CountSubscribers, keyspace: Keyspace, level: int) -> int:

@@ -16,6 +16,7 @@ and then two clients have the same name.
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from quorate.kv.data.events.subscribers import NAMED, SubscriberCounts, row_bytes
 from quorate.slices import pause_point
@@ -33,6 +34,8 @@ class NamedSubscriber(msgspec.Struct, array_like=True, forbid_unknown_fields=Tru
     """The node that holds its subscriptions; `NAMED` if that node's rows were dropped."""
     topics: dict[bytes, bool]
     """Whether each subscription is held. This is never empty."""
+    moved_at: int = 0
+    """The index at which its held subscriptions last began to move."""
 
 
 class NamedSubscribers:
@@ -46,8 +49,7 @@ class NamedSubscribers:
         self.since: dict[int, int] = {}
         """Like `NodeRows.since`, for the nodes that may hold subscriptions.
 
-        For `NAMED`, it is the index at which a failed node's subscribers last began or ended a
-        move. It is missing only if no subscription is moving.
+        For `NAMED`, it is the latest `moved_at`, and is missing only if no subscription is moving.
         """
         self._table = table
         self._displaced: list[tuple[bytes, int]] = []
@@ -72,18 +74,22 @@ class NamedSubscribers:
             if serial < known.serial:
                 return
         if known is not None and (serial, node) != (known.serial, known.node):
-            if known.node == NAMED or NAMED not in self.since:
-                self.since[NAMED] = index
-            known.serial, known.node = serial, node
-            known.topics = dict.fromkeys(known.topics, False)
+            known.serial = serial
+            self._begin_move(known, node, index)
         self.since.setdefault(node, index)
         self.add(NamedSubscriber(name, serial, node, {topic: True}))
+
+    def _begin_move(self, known: NamedSubscriber, node: int, index: int) -> None:
+        known.node = node
+        if any(known.topics.values()):
+            known.topics = dict.fromkeys(known.topics, False)
+            known.moved_at = self.since[NAMED] = index
 
     def add(self, part: NamedSubscriber) -> None:
         """Adds topics to a record, or changes their states."""
         known = self.by_name.get(part.name)
         if known is None:
-            known = self.by_name[part.name] = NamedSubscriber(part.name, part.serial, part.node, {})
+            known = self.by_name[part.name] = replace(part, topics={})
             self._table.add_size(_SUBSCRIBER_BYTES)
         for topic, is_held in part.topics.items():
             if topic not in known.topics:
@@ -104,21 +110,27 @@ class NamedSubscribers:
         return self._remove(known, [*known.topics])
 
     def drop(self, node: int, *, index: int) -> int:
-        """Lets a node's subscriptions move, or ends those that move if the node is `NAMED`.
-
-        It may pause. Returns the number of subscriptions that were affected.
-        """
+        """Lets a node's subscriptions move, with pause points; returns how many there were."""
         dropped = 0
         if self.since.pop(node, 0):
             for known in [*self.by_name.values()]:
-                if node == NAMED:
-                    moving = [topic for topic, is_held in known.topics.items() if not is_held]
-                    dropped += self._remove(known, moving)
-                elif known.node == node:
-                    known.node, known.topics = NAMED, dict.fromkeys(known.topics, False)
-                    dropped, self.since[NAMED] = dropped + len(known.topics), index
+                if known.node == node:
+                    self._begin_move(known, NAMED, index)
+                    dropped += len(known.topics)
                 pause_point()
         return dropped
+
+    def end_moves(self, begun_by: int) -> int:
+        """Ends the subscriptions that have been moving since this index or longer, like `drop`."""
+        ended = 0
+        if self.since.get(NAMED, 0) <= begun_by:
+            self.since.pop(NAMED, None)
+        for known in [*self.by_name.values()]:
+            if known.moved_at <= begun_by:
+                moving = [topic for topic, is_held in known.topics.items() if not is_held]
+                ended += self._remove(known, moving)
+            pause_point()
+        return ended
 
     def _remove(self, known: NamedSubscriber, topics: list[bytes]) -> int:
         for number, topic in enumerate(topics, 1):

@@ -21,7 +21,6 @@ from quorate.kv.data.events.records import (
     Published,
     SubscribersCounted,
 )
-from quorate.kv.data.events.subscribers import NAMED
 from quorate.kv.errors import RefusedError
 from quorate.node.admission.condition import Condition
 from quorate.node.calls.replies import READ_UNAVAILABLE
@@ -343,7 +342,7 @@ class Broker(NodePart):
             self._counts.counted(event, now)
         else:
             self._absent.counted(event)
-            if event.has_dropped and event.node != NAMED:
+            if event.has_dropped:
                 for message in self._sentinel.announce_loss(NodeId(event.node), now):
                     self._delivery.add_message(message)
         if event.exceeded_bytes:

@@ -70,7 +70,8 @@ OnChange = Callable[[SubscriptionChange, bool, int], None]
 
 SILENT_ELECTION_TIMEOUTS: Final = 2
 MOVE_TIMEOUT_US: Final = 15_000_000
-"""Subscriptions that are moving end when none of a failed node's have arrived for this long."""
+"""Subscriptions end when they have been moving for this long."""
+_MAX_TIMED_MOVES: Final = 10_000
 _CHECK_PERIOD_US: Final = 100_000
 
 
@@ -317,12 +318,17 @@ class AbsentNodes:
         self._silent_us = SILENT_ELECTION_TIMEOUTS * election_timeout_us
         self._proposed: set[int] = set()
         self._checked_at = 0
-        self._moving_us = 0  # how long this node has led since `since[NAMED]` changed
+        self._led_us = 0  # a clock that runs only while this node leads
+        # Each value of `since[NAMED]`, with the `_led_us` at which its moves end. A later one
+        # covers all earlier ones.
+        self._moves: deque[tuple[int, int]] = deque(maxlen=_MAX_TIMED_MOVES)
 
     def counted(self, event: SubscribersCounted) -> None:
         """Notes a change of another node's rows."""
-        if event.node == NAMED:
-            self._moving_us = 0
+        if event.node == NAMED and event.since:
+            self._moves.append((event.since, self._led_us + MOVE_TIMEOUT_US))
+        elif event.node == NAMED:
+            self._moves.clear()
         if event.since:
             self.since[event.node] = event.since
         else:
@@ -330,6 +336,7 @@ class AbsentNodes:
 
     def clear(self) -> None:
         self.since.clear()
+        self._moves.clear()
 
     @property
     def due_at(self) -> int | None:
@@ -343,18 +350,24 @@ class AbsentNodes:
     def advance(self, now: int) -> None:
         if now < self._checked_at + _CHECK_PERIOD_US or not self._may_check:
             return
-        self._moving_us += min(now - self._checked_at, self._silent_us)  # a pause does not count
+        self._led_us += min(now - self._checked_at, self._silent_us)  # a pause does not count
         self._checked_at = now
         followers = self._raft.followers
-        for node, since in self.since.items():
+        for node, latest in self.since.items():
             follower = followers.get(NodeId(node))
             is_absent = follower is None or follower.silent_us >= self._silent_us
-            if node == NAMED:
-                is_absent = self._moving_us >= MOVE_TIMEOUT_US
-            if is_absent and node not in self._proposed:
+            since = self._overdue_moves() if node == NAMED else latest
+            if since and is_absent and node not in self._proposed:
                 self._proposed.add(node)
                 write = encode_request(DropSubscribers(node, since))
-                self._writes.add(write, partial(self._answered, node), now)
+                self._writes.add(write, partial(self._answered, node, since), now)
 
-    def _answered(self, node: int, _reply: Reply, _now: int) -> None:
+    def _overdue_moves(self) -> int:
+        """Returns the latest index whose moves are overdue; 0 if there is none."""
+        return max([index for index, due_us in self._moves if due_us <= self._led_us], default=0)
+
+    def _answered(self, node: int, since: int, reply: Reply, _now: int) -> None:
         self._proposed.remove(node)
+        if node == NAMED and reply is not OUTCOME_UNKNOWN:
+            while self._moves and self._moves[0][0] <= since:
+                self._moves.popleft()
