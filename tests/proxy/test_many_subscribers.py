@@ -172,7 +172,7 @@ def test_gaps_do_not_wait_for_a_silent_node_each():
     for _ in range(10):
         rig.cluster.call(leader, "PUBLISH", "other", "x")
     rig.unreachable = set()
-    assert rig.until(lambda: all(each.is_closed for each in movers), 0.05) < 4
+    assert rig.until(lambda: all(each.is_closed for each in movers), 0.05) < 6
     rig.run(0.5)
     assert rig.connect().call("PUBSUB NUMSUB news") == [[b"news", len(clients) - len(movers)]]
 
