@@ -55,7 +55,7 @@ LEVELS = f"""\
 
 {NOTE}
 A new cluster supports all commands. A cluster created with an earlier release gets the commands of
-later feature levels when you [raise its level](../../operate/upgrade.md).
+later feature levels when [its level is raised](../../operate/upgrade.md#when-the-level-is-raised).
 
 Earlier levels also have [different limits and rules](../../operate/upgrade.md#feature-levels).
 

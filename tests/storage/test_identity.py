@@ -86,7 +86,7 @@ def test_other_format_is_refused():
 
 
 def test_crash_while_saving():
-    later = IDENTITY.with_next_boot()
+    later = IDENTITY.with_next_boot("0.9.0")
     found = set()
     for operations in range(6):
         for seed in range(20):

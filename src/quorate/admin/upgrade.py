@@ -29,6 +29,8 @@ from quorate.wire.announcement import (
     release_numbers,
 )
 
+CATCH_UP_S = 2.0
+"""A voter has caught up if it gets all entries that the leader has within this time."""
 _EXPLAIN = "run `quorate explain` to find out why"
 Step = Literal["restart", "raise-level", "done", "other-release"]
 

@@ -1,9 +1,9 @@
 """Tracks the cluster's feature level, and raises it.
 
 The feature level defines the meaning of every log entry (`wire.announcement`). Nodes that do not
-support the current level are rejected, so raising the level is the operator's decision. Only a
-cluster that was never written to raises its level automatically, and only if this does not lock out
-a node that has already served.
+support the current level are rejected, so the level is raised only by an operator, or after a grace
+period (`admin.automatic_raise`). A cluster that was never written to raises its level at once, if
+this does not lock out a node that has already served.
 
 Draft (unreleased) levels are for new clusters: a released level is never raised to a draft.
 """

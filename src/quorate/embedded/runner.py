@@ -121,7 +121,7 @@ class NodeRunner:
     def attached(self, running: RunningNode) -> Iterator[None]:
         """Passes the application's calls to a node while that node runs."""
         running.driver.after_turn = self.link.after_turn
-        self.link.attach(running.node, running.driver.calls_changed)
+        self.link.attach(running.node, running.driver.request_turn)
         timeout_s = self.config.settings.raft.election_timeout_us / 1e6
         try:
             with running_tasks(PauseWatch(self.config.node, timeout_s).run()):

@@ -35,6 +35,8 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
             `Replicated` class; 0 for never. A key/value cluster uses `compare-period-s` instead.
         preference_wait_us: the initial wait for a preferred member; see
             `node.upkeep.preferred_leader`.
+        keeps_level: whether this node prevents the automatic raise of the cluster's feature level.
+        grace_period_us: how long this node has to run its release before that raise.
     """
 
     raft: Settings = Settings()
@@ -51,6 +53,8 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
     resets_admin: bool = False
     compare_period_s: int = 3600
     preference_wait_us: int = 30_000_000
+    keeps_level: bool = False
+    grace_period_us: int = 7 * 86_400_000_000
 
     def __repr__(self) -> str:
         return repr_without(self, "admin_password")

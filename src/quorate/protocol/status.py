@@ -40,6 +40,15 @@ class SnapshotProgress(msgspec.Struct, frozen=True):
     """The id of the receiving node if the snapshot is being sent; None otherwise."""
 
 
+class GracePeriod(msgspec.Struct, frozen=True):
+    """How long a member delays the automatic raise of the feature level."""
+
+    left_ms: int
+    """How much longer the member has to run its release."""
+    keeps_level: bool
+    """Whether the member has `--keep-level`, which prevents the automatic raise."""
+
+
 class MemberStatus(msgspec.Struct, frozen=True):
     """A member of the cluster, as this node knows it."""
 
@@ -75,6 +84,8 @@ class MemberStatus(msgspec.Struct, frozen=True):
     """How long ago the leader applied the first entry that the member has not reported as applied.
     Only the leader reports this, and only for the other members; otherwise None.
     """
+    grace_period: GracePeriod | None = None
+    """What the member last reported; None if it offers no later level, or has not reported yet."""
 
 
 class MachineStatus(msgspec.Struct, frozen=True, kw_only=True):

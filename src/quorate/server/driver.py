@@ -314,8 +314,8 @@ class Driver:
 
     # ------------------------------------------------------------------ the turn
 
-    def calls_changed(self) -> None:
-        """Schedules a turn after the application has added or withdrawn calls (`Node.local`)."""
+    def request_turn(self) -> None:
+        """Schedules a turn after the node was changed outside one, such as by `Node.local`."""
         self._schedule_turn()
 
     def _client_sent(self) -> None:

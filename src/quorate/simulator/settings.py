@@ -48,6 +48,8 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     All servers may be down for a while. Wall clocks may be wrong, but no other clock is faulty.
     """
+    automatic_raise: bool = False
+    """In an upgrade, no operator raises the level, and nodes go back to the previous release."""
     users: bool = False
     """Users, their passwords and their rules change while their clients work."""
     collections: bool = False
@@ -159,6 +161,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         words = [f"quorate swarm --first-seed {self.seed} --seconds {self.seconds}"]
         words.append("--churn" if self.churn else "--no-churn")
         words.append("--upgrade" if self.upgrade else "--no-upgrade")
+        words += ["--automatic-raise"] * self.automatic_raise
         words += ["--users"] * self.users
         words += ["--collections"] * self.collections
         words += ["--scripts"] * self.scripts
@@ -327,6 +330,7 @@ def draw_server_settings(rng: random.Random, options: RunOptions) -> ServerSetti
             raft=raft,
             replica=replica,
             preference_wait_us=CHECK_ELECTION_TIMEOUTS * raft.election_timeout_us,
+            grace_period_us=1_000_000,
             limits=NodeLimits(
                 command_timeout_us=rng.choice((300_000, 1_000_000, 3_000_000)),
                 own_window=rng.choice((4, 32_768)),

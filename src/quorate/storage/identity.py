@@ -65,6 +65,13 @@ class Adoption(msgspec.Struct, frozen=True, order=True):
     node: int = 0
 
 
+class Uptime(msgspec.Struct, frozen=True):
+    """How long the node has run since it last changed its release; see `admin.automatic_raise`."""
+
+    release: str
+    duration_ms: int
+
+
 class Identity(msgspec.Struct, frozen=True, kw_only=True):
     """The identity of a data directory; replaced, never changed in place.
 
@@ -88,6 +95,8 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
         failure: the last failure that the node has reported, if any.
         stop: the last shutdown at which the log of a class had entries that were never executed.
         adoption: the choice from which the state of a class descends, if there was one.
+        uptime: saved while the node offers a later feature level than the cluster uses. A start of
+            any other release removes it, even of one that does not know this field.
     """
 
     cluster_id: str
@@ -104,6 +113,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     failure: ReportedFailure | msgspec.UnsetType = msgspec.UNSET
     stop: OrderlyStop | msgspec.UnsetType = msgspec.UNSET
     adoption: Adoption | msgspec.UnsetType = msgspec.UNSET
+    uptime: Uptime | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def machine_name(self) -> str:
@@ -120,9 +130,10 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
             return self
         return msgspec.structs.replace(self, peer_data_ids={**self.peer_data_ids, node: data_id})
 
-    def with_next_boot(self) -> Identity:
-        """Returns a copy with `boot` incremented."""
-        return msgspec.structs.replace(self, boot=self.boot + 1)
+    def with_next_boot(self, release: str) -> Identity:
+        """Returns a copy with `boot` incremented, and without the uptime of another release."""
+        uptime = self.uptime if self.uptime and self.uptime.release == release else msgspec.UNSET
+        return msgspec.structs.replace(self, boot=self.boot + 1, uptime=uptime)
 
 
 class _Envelope(msgspec.Struct):

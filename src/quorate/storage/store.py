@@ -19,6 +19,7 @@ from quorate.storage.errors import DiskFullError, IdentityError, OutdatedDataErr
 from quorate.storage.identity import (
     Identity,
     ReportedFailure,
+    Uptime,
     has_identity,
     load_identity,
     save_identity,
@@ -53,6 +54,7 @@ class Store:
         log: WriteAheadLog,
         snapshots: Snapshots,
         restart: Restart,
+        release: str,
     ) -> None:
         self.identity = identity
         self.snapshots = snapshots
@@ -60,6 +62,7 @@ class Store:
         self._recovered: DurableState | None = restart.state
         self._disk = disk
         self._log = log
+        self._release = release
         self.quarantine = load_quarantine(disk)
         self.users: Users | None = None
         try:
@@ -106,12 +109,15 @@ class Store:
         save_identity(disk, identity)
 
     @classmethod
-    def open(cls, disk: Disk, *, segment_size: int = DEFAULT_SEGMENT_SIZE) -> Self:
+    def open(
+        cls, disk: Disk, *, segment_size: int = DEFAULT_SEGMENT_SIZE, release: str = ""
+    ) -> Self:
         """Reads everything and counts the start. Does not change damaged data.
 
         Args:
             disk: the directory.
             segment_size: the size of each new segment of the log.
+            release: the release that starts. Another one than last time resets `uptime_ms`.
 
         Raises:
             NoDataError: the directory is not initialised.
@@ -127,9 +133,9 @@ class Store:
         if log.has_dead_segments:
             log.remove_dead_segments()
         snapshots = Snapshots(disk, restart.snapshot)
-        identity = identity.with_next_boot()
+        identity = identity.with_next_boot(release)
         save_identity(disk, identity)
-        return cls(disk, identity, log, snapshots, restart)
+        return cls(disk, identity, log, snapshots, restart, release)
 
     @property
     def disk(self) -> Disk:
@@ -198,6 +204,18 @@ class Store:
     def remember_failure(self, failure: ReportedFailure) -> None:
         """Stores a failure durably, before the node reports it."""
         self._set_identity(msgspec.structs.replace(self.identity, failure=failure))
+
+    @property
+    def uptime_ms(self) -> int:
+        """How long the node has run this release, as last saved."""
+        uptime = self.identity.uptime
+        return uptime.duration_ms if uptime else 0
+
+    def remember_uptime(self, duration_ms: int) -> None:
+        """Stores how long the node has run this release. The node may go on after an error."""
+        if has_identity(self._disk):  # a directory that was emptied has to stay empty
+            uptime = Uptime(self._release, duration_ms)
+            self._set_identity(msgspec.structs.replace(self.identity, uptime=uptime))
 
     def _set_identity(self, identity: Identity) -> None:
         save_identity(self._disk, identity)

@@ -78,6 +78,7 @@ def test_all_options_from_the_file(config_file):
         sentinel_name = "jobs"
         extended_redis_compatibility = true
         cluster_enabled = true
+        keep_level = true
         shed_with_loading = true
         max_connections = 7
         max_key_bytes = 8
@@ -94,6 +95,7 @@ def test_all_options_from_the_file(config_file):
     assert config.settings.sentinel_names == [b"jobs", b"mymaster"]
     assert config.settings.is_named_redis
     assert config.settings.is_cluster_enabled
+    assert config.settings.keeps_level
     assert config.settings.limits.sheds_with_loading
     assert config.settings.limits.max_connections == 7
     assert config.settings.limits.max_key_bytes == 8

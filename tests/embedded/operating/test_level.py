@@ -15,6 +15,7 @@ from quorate import (
     OutcomeUnknownError,
     ReplicatedMachine,
 )
+from quorate.protocol.status import GracePeriod
 from quorate.wire.announcement import LEVELS, Levels
 
 pytestmark = pytest.mark.long
@@ -59,6 +60,35 @@ def test_the_leader_raises_the_level_once_all_members_are_upgraded(fleet):
     fleet.stop(1)
     with pytest.raises(NodeStoppedError):
         stopped.raise_level()
+
+
+def test_one_member_keeps_the_level_and_then_lets_the_cluster_raise_it(fleet):
+    def restart(node, **changes):
+        fleet.stop(node)
+        fleet.start(node, admin=None, settings=replace(QUICK, grace_period_us=500_000, **changes))
+
+    def reports(node):
+        return [each.grace_period for each in fleet.nodes[node].status().members]
+
+    def levels():
+        return {node.status().level for node in fleet.nodes.values()}
+
+    for node in (1, 2, 3):
+        fleet.start(node, admin=None, settings=EARLIER)
+    fleet.nodes[1].call(Shelf.put, "first")
+    for node in (1, 2, 3):
+        restart(node, keeps_level=node == 2)
+    kept = [GracePeriod(0, keeps_level=node == 2) for node in (1, 2, 3)]
+    eventually(lambda: all(reports(node) == kept for node in (1, 2, 3)), "all periods are over")
+    fleet.stop(3)  # its count is saved
+    fleet.start(3, admin=None, settings=QUICK)
+    eventually(lambda: reports(3)[2], "node 3 reports the rest of a week")
+    assert 0 < reports(3)[2].left_ms <= QUICK.grace_period_us // 1000 - 500
+    restart(3)
+    eventually(lambda: reports(1) == kept, "all periods are over again")
+    assert max(levels()) == 7
+    restart(2)
+    eventually(lambda: levels() == {LEVELS.offered}, "the cluster raises its level")
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ def test_level_not_raised(tmp_path):
             node.start()
         cluster.wait_until_serving(cluster.all)
         leader = cluster.leader(cluster.all)
-        observe(leader).sees("level-not-raised")
+        assert "be raised automatically on 2" in observe(leader).sees("level-not-raised")
         cluster.member("raise-level")
         observe(leader).sees_end("level-not-raised")
 

@@ -1,13 +1,19 @@
 """A cluster of the previous release is upgraded node by node under load, and downgraded again."""
 
 import subprocess
+from contextlib import closing
+from importlib.metadata import version
 
 import pytest
+from msgspec.structs import replace
 from tests.integration.compatibility.released import NEXT_RELEASE, PREVIOUS_LEVEL
 from tests.integration.compatibility.rolling import SHORT_LOG, RollingChange
 from tests.support.eventually import eventually
 from tests.support.machines import Machines
+from tests.support.steady import STEADY_QUORATE
 
+from quorate.runtime.files.disk import DirectoryDisk
+from quorate.storage.identity import Uptime, load_identity, save_identity
 from quorate.wire.announcement import LEVELS
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
@@ -48,6 +54,35 @@ def test_rolling_upgrade_and_downgrade(cluster, previous):
             downgrade.run(machine, previous)
     upgrade.check(members)
     downgrade.check(members)
+
+
+def test_a_downgrade_and_a_restore_restart_the_grace_period(machines, previous, tmp_path):
+    """The previous release does not know the count, and drops it from the identity."""
+
+    def has_uptime(directory):
+        return b'"uptime"' in (directory / "identity.json").read_bytes()
+
+    def run_once(program):
+        machine.program = program
+        machine.start()
+        machines.wait_until_serving([machine])
+
+    machines.program = previous
+    (machine,) = machines.found(1)
+    machine.stop()
+    with closing(DirectoryDisk(machine.data_dir)) as disk:
+        uptime = Uptime(version("quorate"), 6 * 86_400_000)
+        save_identity(disk, replace(load_identity(disk), uptime=uptime))
+    run_once(STEADY_QUORATE)
+    backup, restored = tmp_path / "backup.tar", tmp_path / "restored"
+    assert machines.quorate("backup", str(backup), f"--servers={machine.client}").returncode == 0
+    new = ("--cluster-id=new", "--id=1", f"--client={machine.client}", f"--peer={machine.peer}")
+    assert machines.quorate("restore", str(backup), f"--data-dir={restored}", *new).returncode == 0
+    assert not has_uptime(restored)
+    machine.stop()
+    assert has_uptime(machine.data_dir)
+    run_once(previous)
+    assert not has_uptime(machine.data_dir)
 
 
 def test_old_commands_with_new_nodes(machines, previous):

@@ -100,7 +100,7 @@ def new_segment_lacks_vote(patches):
 
 
 def boot_not_counted(patches):
-    patches.setattr(identity.Identity, "with_next_boot", lambda self: self)
+    patches.setattr(identity.Identity, "with_next_boot", lambda self, _release: self)
 
 
 def full_disk_ignored(patches):

@@ -272,7 +272,8 @@ async def raise_level(leader: LeaderClient) -> str:
     """Raises the feature level, which turns on the features of the current release.
 
     Upgrade all nodes to this release first. Afterwards, nodes that run an earlier release can no
-    longer rejoin.
+    longer rejoin. Without this command, the cluster raises its level after seven days, unless a
+    node has --keep-level.
     """
     if LEVEL_RAISE.is_done(before := await leader.status()):
         return f"the cluster already has the latest level, {before.level}"

@@ -12,6 +12,7 @@ import msgspec
 from quorate.admin.errors import CommandFailure
 from quorate.admin.survey import Survey, survey
 from quorate.admin.upgrade import (
+    CATCH_UP_S,
     MemberReport,
     Release,
     UpgradeVerdict,
@@ -26,8 +27,6 @@ from quorate.client.connection.access import Access
 from quorate.compilation import BUILD
 from quorate.wire.announcement import LEVELS
 
-_CATCH_UP_S = 2.0
-"""A voter has caught up if it gets all entries that the leader has within this time."""
 _PAUSE_S = 0.15
 _HEADINGS = ("id", "role", "client", "version", "latest level", "release", "state")
 
@@ -111,10 +110,10 @@ async def _wait_until_safe(
 async def _check(
     take_survey: Callable[[], Awaitable[Survey]], release: Release, node: int | None
 ) -> UpgradeVerdict:
-    """Surveys the cluster until the step is safe, for `_CATCH_UP_S` at most."""
+    """Surveys the cluster until the step is safe, for `CATCH_UP_S` at most."""
     now = asyncio.get_running_loop().time
     earlier = await take_survey()
-    deadline = now() + _CATCH_UP_S
+    deadline = now() + CATCH_UP_S
     while True:
         await asyncio.sleep(_PAUSE_S)
         later = await take_survey()

@@ -51,6 +51,7 @@ class ConfigFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     sentinel_name: str | None = None
     extended_redis_compatibility: bool | None = None
     cluster_enabled: bool | None = None
+    keep_level: bool | None = None
     shed_with_loading: bool | None = None
     max_connections: int | None = None
     max_key_bytes: int | str | None = None

@@ -96,6 +96,7 @@ class ServeOptions(msgspec.Struct, frozen=True, kw_only=True):
     sentinel_name: str | None
     extended_redis_compatibility: bool
     cluster_enabled: bool
+    keep_level: bool
     shed_with_loading: bool
     max_connections: int
     max_key_bytes: int
@@ -185,6 +186,7 @@ def server_config(options: ServeOptions) -> ServerConfig:
             max_memory=options.maxmemory,
             admin_password=password,
             resets_admin=options.reset_admin,
+            keeps_level=options.keep_level,
         ),
     )
 

@@ -282,6 +282,13 @@ class _ServeCommand(click.Command):
     "a single start if you have lost the password.",
 )
 @click.option(
+    "--keep-level",
+    is_flag=True,
+    envvar="QUORATE_KEEP_LEVEL",
+    help="Do not raise the cluster's feature level automatically seven days after an upgrade. One "
+    "node with this option holds the whole cluster, until you run `quorate member raise-level`.",
+)
+@click.option(
     "--insecure",
     is_flag=True,
     envvar="QUORATE_INSECURE",

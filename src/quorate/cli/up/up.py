@@ -107,8 +107,9 @@ _RELEASE_TIMEOUT_S = 3.0
     metavar="FOLDER|s3://BUCKET/PREFIX",
     help=_NOT_SAVED,
 )
+@click.option("--keep-level", is_flag=True, help=_NOT_SAVED)
 @redis_client_options(_NOT_SAVED)
-def up(
+def up(  # noqa: PLR0913 - one for each option
     directory: Path,
     *,
     restart_dead: bool,
@@ -117,6 +118,7 @@ def up(
     max_raft_state: int | None,
     maxmemory: int | None,
     archive: str | None,
+    keep_level: bool,
     sentinel_name: str | None,
     extended_redis_compatibility: bool,
     cluster_enabled: bool,
@@ -145,6 +147,8 @@ def up(
         serve_options.append("--extended-redis-compatibility")
     if cluster_enabled:
         serve_options.append("--cluster-enabled")
+    if keep_level:
+        serve_options.append("--keep-level")
     if archive is not None:
         try:
             open_store(archive)

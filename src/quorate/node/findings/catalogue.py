@@ -10,6 +10,7 @@ from quorate.node.findings.cluster import CLUSTER
 from quorate.node.findings.date import DATE
 from quorate.node.findings.disk import DISK
 from quorate.node.findings.files import FILES
+from quorate.node.findings.level import LEVEL
 from quorate.node.findings.limits import LIMITS
 from quorate.node.findings.load import LOAD
 from quorate.node.findings.replicas import REPLICAS, VERSIONS
@@ -17,6 +18,7 @@ from quorate.protocol.status import FindingStatus, NodeStatus
 
 FAMILIES = {
     "Leader and members": CLUSTER,
+    "Feature level": LEVEL,
     "Load": LOAD,
     "Replicas": REPLICAS,
     "Date": DATE,
@@ -40,8 +42,6 @@ EMBEDDED_ACTIONS = {
     "nodes are healthy and then start this node on an empty directory; with admin= it rejoins "
     "automatically",
     "connections-refused": "find out which application keeps connections to the admin port open",
-    "level-not-raised": "once you are sure that you will not downgrade, call `raise_level()` on "
-    "the leader",
 }
 """Advice for embedded nodes, by finding name. They have different options and store no keys."""
 

@@ -1,4 +1,4 @@
-"""Findings about the leader, the members, their addresses and the feature level."""
+"""Findings about the leader, the members and their addresses."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -24,8 +24,6 @@ _ELECTION_TIMEOUTS = 6
 """`no-leader` waits this many election timeouts, which is enough for three election rounds."""
 _FLAPPING_LOSSES = 5
 """This many lost connections count as flapping. An upgrade or a switch to TLS causes fewer."""
-_FOUNDING_ENTRIES = 2
-"""A new cluster sets its level with the entry at this index."""
 
 
 def member_subject(node: int) -> str:
@@ -436,30 +434,3 @@ def _address_change(status: NodeStatus) -> Occurrence | None:
 
 def _are_local(addresses: Sequence[str]) -> bool:
     return all(map(is_loopback, addresses))
-
-
-# --------------------------------------------------------------------- the level
-
-
-@CLUSTER.finding(
-    "level-not-raised",
-    "notice",
-    cause="all members support a later feature level than the cluster uses",
-    action="once you are sure that you will not downgrade, run `quorate member raise-level`, or "
-    "call `raise_level()` on an embedded leader",
-    delay_s=RESTART_S,
-    is_evident=True,
-)
-def _level_not_raised(status: NodeStatus) -> Iterator[Occurrence]:
-    offered = status.latest_level
-    has_read_level = status.last_applied >= _FOUNDING_ENTRIES and not status.is_replaying
-    if (
-        status.level < offered
-        and has_read_level
-        and status.leader is not None
-        and all(member.latest_level == offered for member in status.members)
-    ):
-        yield Occurrence(
-            f"the cluster has level {status.level}, and all members offer level {offered}",
-            action=f"to use what level {offered} adds, run `quorate member raise-level`",
-        )

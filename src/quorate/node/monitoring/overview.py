@@ -27,6 +27,7 @@ from quorate.protocol.replies import Reply
 from quorate.protocol.status import (
     ArchiveStatus,
     FileProblem,
+    GracePeriod,
     LinkFailure,
     LinkStatus,
     MemberStatus,
@@ -113,6 +114,8 @@ class Overview:
         """The current findings, updated by each call to `status`."""
         self.describe_preference: Callable[[int], PreferenceStatus | None] = lambda _now: None
         """Reports the leader preference. Set by `node.upkeep.preferred_leader`."""
+        self.grace_periods: dict[NodeId, GracePeriod | None] = {}
+        """What each member last reported. Filled by `admin.automatic_raise`."""
         self._level = level
         self._version = version
         self._refusals = refusals
@@ -343,6 +346,7 @@ class Overview:
                 if self._version is None
                 else self._version.latest_of(member.id),
                 apply_lag_ms=None if follower is None else flow.lag_us(follower, now) // 1000,
+                grace_period=self.grace_periods.get(member.id),
             )
             for member in configuration.members
             for follower in (followers.get(member.id),)

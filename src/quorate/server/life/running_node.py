@@ -159,7 +159,7 @@ class RunningNode:
         return tuple(member.client_address for member in others if member.client_address)
 
     def _wake(self) -> None:
-        self.driver.calls_changed()
+        self.driver.request_turn()
 
     def _restart_without_data(self) -> None:
         self._on_failure(HealingRequestedError(self.other_servers(), self.node.comparer.offered))
@@ -274,7 +274,7 @@ def open_store(config: ServerConfig, service: Service, disk: Disk, tls: NodeTls 
         save_identity(disk, msgspec.structs.replace(identity, machine=name))
     if not service.has_keys:
         keep_quarantined_files(disk)
-    return Store.open(disk, segment_size=config.segment_size)
+    return Store.open(disk, segment_size=config.segment_size, release=version("quorate"))
 
 
 def _may_have_grown(config: ServerConfig, identity: Identity) -> bool:

@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Iterator
 
+from quorate.admin.automatic_raise import AutomaticRaise
 from quorate.node.findings.catalogue import FINDINGS
 from quorate.node.findings.definition import Occurrence
 from quorate.node.findings.disk import HANG_S
@@ -52,11 +53,12 @@ class Upkeep:
     @contextlib.contextmanager
     def watching(self) -> Iterator[None]:
         """Reads clocks, checks files, samples the load and logs findings, within the context."""
-        node, links = self._running.node, self._running.links
+        running, node = self._running, self._running.node
+        raiser = AutomaticRaise(node, running.store, monotonic_us())
         with (
-            reading_clocks(node, links),
+            reading_clocks(node, running.links, raiser, running.driver.request_turn),
             self._files.running(),
-            running_tasks(_sample_load(self._running), _log_overridden_limit(self._running)),
+            running_tasks(_sample_load(running), _log_overridden_limit(running)),
             _logging_findings(node),
         ):
             yield

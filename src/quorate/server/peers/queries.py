@@ -5,7 +5,8 @@
   local list. A certificate without a node URI is authenticated by the node's host in that list. A
   joining node has no list yet, and a node that was down may have a list without the current leader.
   Either would reject the only node that sends it a newer list.
-- **Clock readings** are requested over the peer links, to detect when a clock is changed.
+- **Clock readings** are requested over the peer links, to detect when a clock is changed. The
+  answers also say when the feature level may be raised.
 """
 
 import asyncio
@@ -14,6 +15,7 @@ import logging
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
+from quorate.admin.automatic_raise import AutomaticRaise
 from quorate.client.connection.access import Access
 from quorate.client.connection.ask import AccessRefusedError, NoAnswerError, ask, read_status
 from quorate.cluster.wall_clocks import AGREEMENT_MS
@@ -123,14 +125,18 @@ async def status_or_error(server: str, access: Access) -> NodeStatus | NoAnswerE
 
 
 @contextlib.contextmanager
-def reading_clocks(node: Node, links: PeerLinks) -> Iterator[None]:
+def reading_clocks(
+    node: Node, links: PeerLinks, raiser: AutomaticRaise, schedule_turn: Callable[[], None]
+) -> Iterator[None]:
     """Reads this machine's clock and those of the other nodes, until the context is left."""
-    links.on_clock_message = partial(_receive_clock_message, node)
-    with running_tasks(_ask_for_clocks(node, links)):
+    links.on_clock_message = partial(_receive_clock_message, node, raiser)
+    with running_tasks(_ask_for_clocks(node, links, raiser, schedule_turn)):
         yield
 
 
-async def _ask_for_clocks(node: Node, links: PeerLinks) -> None:
+async def _ask_for_clocks(
+    node: Node, links: PeerLinks, raiser: AutomaticRaise, schedule_turn: Callable[[], None]
+) -> None:
     reported_ms = suspended_ms()
     while True:
         await asyncio.sleep(CLOCK_PERIOD_S)
@@ -140,15 +146,20 @@ async def _ask_for_clocks(node: Node, links: PeerLinks) -> None:
             node.level.dates.resumed(missed_ms, before)
         answer = ClockAnswer(before, wall_clock_ms(), 0)
         node.level.dates.answered(node.raft.me, answer, monotonic_us())
+        if raiser.advance(monotonic_us()):
+            schedule_turn()
         for link in links.outgoing():
-            link.send_clock_message(ClockQuestion(monotonic_us()))
+            link.send_clock_message(raiser.question(monotonic_us()))
 
 
-def _receive_clock_message(node: Node, link: PeerProtocol, message: ClockMessage) -> None:
+def _receive_clock_message(
+    node: Node, raiser: AutomaticRaise, link: PeerProtocol, message: ClockMessage
+) -> None:
     assert link.peer is not None
     dates, now = node.level.dates, monotonic_us()
     if isinstance(message, ClockQuestion):
         date_ms = dates.date_as_leader(now) or 0
-        link.send_clock_message(ClockAnswer(message.asked_at, wall_clock_ms(), date_ms))
+        link.send_clock_message(raiser.answer(message, wall_clock_ms(), date_ms))
     else:
         dates.answered(link.peer, message, now)
+        raiser.answered(link.peer, message)

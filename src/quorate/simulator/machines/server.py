@@ -186,7 +186,7 @@ class SimulatedServer:
         self._note_activity()
         self.failure = None
         try:
-            store = self.disk.open_store()
+            store = self.disk.open_store(release=str(self.levels))
         except StoppedError:
             self.happened["stopped in its start"] += 1
             self._lose_power("at an operation of its disk, while it started")

@@ -76,14 +76,14 @@ class ServerDisk:
         """The total size of all files in bytes."""
         return sum(self.files.open(name).size for name in self.files.names())
 
-    def open_store(self) -> Store:
+    def open_store(self, release: str = "") -> Store:
         """Opens the store, as a server does at startup.
 
         Raises:
             InvariantError: recovery left a torn tail in the log. This is checked directly because
                 later writes usually overwrite the tail, so it would rarely cause visible harm.
         """
-        store = Store.open(self.files, segment_size=self._settings.segment_size)
+        store = Store.open(self.files, segment_size=self._settings.segment_size, release=release)
         last = self.files.open(segment_name(segment_numbers(self.files)[-1]))
         if isinstance(scan_frames(last.read_all()).tail, TornTail):
             raise InvariantError(f"node {self._node} has not cut off the torn tail of its log")

@@ -47,6 +47,11 @@ _MAX_SHRUNK = 3
     default=None,
     help="Upgrade the feature level, and test key expiry.  [default: drawn from the seed]",
 )
+@click.option(
+    "--automatic-raise",
+    is_flag=True,
+    help="In an upgrade, nodes go back to the previous release, and raise the level by themselves.",
+)
 @click.option("--users", is_flag=True, help="ACL users change while their clients work.")
 @click.option("--collections", is_flag=True, help="Clients share collections of each type.")
 @click.option("--scripts", is_flag=True, help="Clients run Lua scripts and functions.")

@@ -2,7 +2,9 @@
 
 At least half of the clusters start at an earlier level. Their servers are upgraded one by one, and
 the operator raises the level as soon as all servers support it. The other clusters start at the
-latest level, although some of their servers do not support it yet.
+latest level, although some of their servers do not support it yet. With
+`--automatic-raise`, the servers raise the level by themselves, and some first go back to their
+earlier release.
 
 Once the cluster reaches the latest level, some machines' wall clocks start to "lie": they report a
 time that is far off. In some other runs all clocks are set back together, and the operator corrects
@@ -12,6 +14,7 @@ the cluster's Unix time.
 import random
 from functools import partial
 
+from quorate.cluster.levels import was_written_to
 from quorate.cluster.wall_clocks import AGREEMENT_MS
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
@@ -19,6 +22,7 @@ from quorate.simulator.cluster import SECOND_US, SimulatedCluster, address_of
 from quorate.simulator.machines.network import ClientStream, Dial
 from quorate.simulator.machines.server import SimulatedServer
 from quorate.simulator.settings import RunOptions
+from quorate.verification.swarm.grace_periods import GracePeriods
 from quorate.verification.swarm.workloads.expiry import UnixTimeCheck
 from quorate.wire.announcement import LEVELS, LEVELS_WITHOUT_DRAFT, Levels
 from quorate.wire.resp_client import ReplyParser, encode_command
@@ -34,6 +38,8 @@ _SHARES = (0.5, 0.2, 0, 0, 0.3)
 _SHARES_WITH_COLLECTIONS = (0.25, 0, 0.5, 0.15, 0.1)
 """Level 1 has no collections, so only an upgrade from a later level converts any."""
 _PAUSE_US = 200_000
+_GOES_BACK = 0.4
+"""The probability that an upgraded server tries to go back, with `--automatic-raise`."""
 _SPREADS_MS = (0, 0, 900)
 """The largest errors of clocks that do not lie. Two such clocks differ by up to twice as much."""
 _LIE_MS = 10_000
@@ -70,7 +76,7 @@ class Upgrade:
         shares = _SHARES_WITH_COLLECTIONS if options.collections else _SHARES
         (first_level,) = rng.choices(_FIRST_LEVELS, shares)
         begins_with_latest = first_level == LEVELS.highest
-        earlier = Levels(1, 1 if begins_with_latest else first_level)
+        self._earlier = earlier = Levels(1, 1 if begins_with_latest else first_level)
         behind = rng.sample(running, rng.randint(0, minority)) if begins_with_latest else servers
         unix_time.spread_ms = spread_ms = rng.choice(_SPREADS_MS)
         for server in servers:
@@ -85,6 +91,8 @@ class Upgrade:
         if may_lie and not liars and not spread_ms:
             self._set_back_ms = rng.choice(_SET_BACK_MS)
         self._request: tuple[str | int, ...] = ("QUORATE.LEVEL", "RAISE")
+        self._grace_periods = GracePeriods(cluster) if options.automatic_raise else None
+        self._grace_period_us = cluster.settings.node.grace_period_us
         scheduler.after(_PAUSE_US, self._raise_level)
 
     @property
@@ -113,15 +121,34 @@ class Upgrade:
             self._upgrade(server)
 
     def _upgrade(self, server: SimulatedServer) -> None:
-        server.levels = LEVELS_WITHOUT_DRAFT
-        if server.node is not None and server.node.level.levels != LEVELS_WITHOUT_DRAFT:
+        self._install(server, LEVELS_WITHOUT_DRAFT)
+        if self._grace_periods is not None and self._rng.random() < _GOES_BACK:
+            delay_us = self._rng.randrange(1, self._grace_period_us)
+            self._scheduler.after(delay_us, partial(self._go_back, server))
+
+    def _go_back(self, server: SimulatedServer) -> None:
+        """Downgrades a server for a while, if the manual says that this is still possible."""
+        assert self._grace_periods is not None
+        may_go_back = server.is_up and self._grace_periods.is_running(server.id)
+        if may_go_back and not self._is_finished and any(map(_leads_old_cluster, self._running)):
+            server.happened["downgrades"] += 1
+            self._install(server, self._earlier)
+            delay_us = self._rng.randrange(1, self._grace_period_us // 2)
+            self._scheduler.after(delay_us, partial(self._upgrade, server))
+
+    def _install(self, server: SimulatedServer, levels: Levels) -> None:
+        server.levels = levels
+        if self._grace_periods is not None:
+            self._grace_periods.note_start(server)
+        if server.node is not None and server.node.level.levels != levels:
             server.kill(power=False)
             server.start()
 
     def _raise_level(self) -> None:
         """Asks one server after the other to raise the level, until that is done."""
         if not self.is_raised:
-            self._send_request()
+            if self._grace_periods is None:
+                self._send_request()
             self._scheduler.after(_PAUSE_US, self._raise_level)
         elif self._set_back_ms:
             self._set_clocks_back()
@@ -174,3 +201,10 @@ class Upgrade:
 
     def connection_lost(self) -> None:
         self._stream = None
+
+
+def _leads_old_cluster(server: SimulatedServer) -> bool:
+    """Whether a server leads a cluster that has data, and so does not raise its level at once."""
+    if server.node is None or not server.raft.is_leader or not server.has_applied_all:
+        return False
+    return was_written_to(server.raft) and server.node.level.present < LEVELS.highest
