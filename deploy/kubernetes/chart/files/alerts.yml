@@ -260,8 +260,8 @@ groups:
         for: 1h
         labels: {severity: notice}
         annotations:
-          summary: "{{ $labels.instance }}: all members support a later feature level than the cluster uses."
-          action: "Once you are sure that you will not downgrade, run `quorate member raise-level`, or call `raise_level()` on an embedded leader."
+          summary: "{{ $labels.instance }}: all members support a later feature level than the cluster uses. The cluster raises its level once they have run their release for seven days, and then no node can be downgraded."
+          action: "Take the upgrade steps that the finding lists. To raise the level sooner, run `quorate member raise-level`; to keep it, start one node with --keep-level."
 
       - alert: QuorateLeaderStarved
         expr: quorate_finding{name="leader-starved"} == 1
