@@ -99,6 +99,25 @@ def test_header_has_the_oldest_version_that_covers_the_data():
         assert exported(machine, "valkey-9.0")[:9] == for_valkey
 
 
+@pytest.mark.parametrize(
+    ("servers", "header", "size"),
+    [
+        ("redis-7.4 redis-8.6.10 redis-8.8.5 redis-8.10.4 redis-8.12 redis-9.0", 11, b"\0\xff\xff"),
+        ("redis-8.8 redis-8.8.4 redis-8.10 redis-8.10.3", 14, b"\x7f\xff"),
+        ("valkey-9.0.9 valkey-9.2", 11, b"\0\xff\xff"),
+        ("valkey-9.1 valkey-9.1.5", 11, b"\x7f\xff"),
+    ],
+)
+def test_disputed_size_is_written_as_the_server_reads_it(servers, header, size):
+    """Redis 8.12 got the unpadded size in version 11, loaded it, and crashed at `XRANGE`."""
+    machine = Machine()
+    machine.write("XADD", "stream", "*", "f", "x" * 16_378)
+    for server in servers.split():
+        data = exported(machine, server)
+        assert data.startswith(b"REDIS%04d" % header), server
+        assert b"xx" + size in data, server
+
+
 def test_impossible_count_of_read_entries_becomes_unknown():
     machine = Machine()
     machine.write("XGROUP", "CREATE", "stream", "group", 0, "MKSTREAM", "ENTRIESREAD", 5)

@@ -109,8 +109,8 @@ def _parse_server(_ctx: click.Context, _parameter: click.Parameter, text: str) -
     default="redis-7.4",
     show_default=True,
     callback=_parse_server,
-    help="The server that will load the RDB file, such as redis-6.2 or valkey-9.1. The export "
-    "fails if that server cannot store the data.",
+    help="The server that will load the RDB file, such as redis-6.2, redis-8.10.4 or "
+    "valkey-9.1. The export fails if that server cannot store the data.",
 )
 @click.option(
     "--from",
@@ -290,8 +290,8 @@ def _warn_about(rdb: RdbFile, *, scripts: int) -> None:
     if rdb.has_disputed_size:
         print_warning(
             "a stream contains a string of 16,378 or 2,097,146 bytes, which releases of Redis and "
-            "Valkey encode differently. Name your server's version with --for, and check the file "
-            "with that server's redis-check-rdb"
+            "Valkey encode differently. The file can crash any server but the one that --for names "
+            "(by default redis-7.4), so check it with your server's own redis-check-rdb"
         )
 
 

@@ -21,6 +21,7 @@ from quorate.rdb.dialects import (
     OF_REDIS_7,
     OF_REDIS_7_2,
     OF_REDIS_7_4,
+    OF_REDIS_8_8,
     OF_VALKEY_9,
     Dialect,
 )
@@ -152,6 +153,8 @@ class Writer:
                 self.write_string(node_id)
                 self.write_string(listpack)
         self.has_disputed_size |= packer.has_disputed_size
+        if packer.has_disputed_size and self._dialect.version == OF_REDIS_8_8:
+            self.version = OF_REDIS_8_8  # tells later releases that the sizes are not padded
         history = metadata.history
         assert history is not None
         self.write(encode_length(packer.entry_count) + _id(history.last_id))
