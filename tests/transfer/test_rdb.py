@@ -117,12 +117,29 @@ def test_part_comes_before_the_rest_is_read(element, count):
     assert stream.read() == string(element) * count
 
 
-@pytest.mark.parametrize("code", [29, 30, 31, 32, 242])
-def test_hash_templates_are_refused(code):
-    """Their layout was once taken from descriptions that contradict each other."""
-    assert "hash template" in error_of(file(item(code, b"\x00"), header=b"REDIS0015"))
-    with pytest.raises(SourceError, match="hash template"):
-        list(read_dump(checked(bytes([code, 0, 15, 0])), database=0, key=b"k"))
+@pytest.mark.parametrize(
+    ("value", "reason"),
+    [
+        (item(32, b"\x06\x01v"), "has no template"),
+        (item(30, listpack(b"\x05")), "lacks its last entry"),
+        (item(30, listpack(b"\x05", b"\x01", b"\x02")), "more values than its template"),
+    ],
+)
+def test_hash_must_fit_its_template(value, reason):
+    assert reason in error_of(file(b"\xf2\x05\x01\x01f", value, header=b"REDIS0015"))
+
+
+@pytest.mark.parametrize("command", [b"*0\r\n", b"*1\r\n$-1\r\n", b"PING\r\n", b"*" + b"1" * 30])
+def test_malformed_inline_command_of_valkey(command):
+    assert "malformed" in error_of(file(b"\xf2" + command, header=b"VALKEY081"))
+
+
+def test_shard_of_redis_is_rejected_only_while_it_receives_slots():
+    def shard(task):
+        return file(rdb_bytes.auxiliary(b"cluster-asm-task", task), SIMPLE)
+
+    assert "slots were being moved" in error_of(shard(b"1:a:b:import:accumulate-buffer:0-9"))
+    assert read(shard(b"1:a:b:migrate:send-stream:0-9")) == read(shard(b"")) != []
 
 
 def test_newer_version_is_read_until_it_has_a_new_type():

@@ -21,7 +21,7 @@ from quorate.migration.reports import (
 )
 from quorate.migration.target import Sizes, Target, check_fatal
 from quorate.runtime.files.directories import temporary_directory
-from quorate.transfer.rdb import DEDUPLICATION, MODULE_DATA
+from quorate.transfer.rdb import DEDUPLICATION, MODULE_DATA, NO_EVICTION
 from quorate.transfer.records import KeyRecord, LibraryRecord, Record, ScriptRecord
 from quorate.transfer.translation import (
     Key,
@@ -127,6 +127,11 @@ class ImportContext:
             self.console.warn(
                 "the source's producers use XADD with IDMP or IDMPAUTO, which Quorate does not "
                 "have: the entries are imported, but not the ids that prevent duplicates"
+            )
+        if NO_EVICTION in auxiliary:
+            self.console.warn(
+                "the source protects keys from eviction with BLESS, which Quorate does not have: "
+                "the keys are imported, but an eviction policy may delete them"
             )
 
     def load_code(self, record: LibraryRecord | ScriptRecord) -> bytes | None:

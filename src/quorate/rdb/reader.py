@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Final
 
+from quorate.rdb.dialects import OF_REDIS_8_8
 from quorate.rdb.packed import PackingError, intset, listpack, ziplist, zipmap
 from quorate.rdb.scanner import MAX_STRING_BYTES, ChecksumError, RdbError, Scanner
 from quorate.rdb.streams import stream_items
@@ -38,15 +39,16 @@ _ReadValue = Callable[[Scanner], RdbValue]
 """Reads one value. Consume all of the value's members before using the scanner again."""
 
 _FIRST_OF_VALKEY = 80
-_LATEST_OF_REDIS, _LATEST_OF_VALKEY = 14, 81
+_LATEST_OF_REDIS, _LATEST_OF_VALKEY = 17, 81
+_LAST_RESTORED_OF_REDIS, _LAST_RESTORED_OF_VALKEY = OF_REDIS_8_8, 81
+"""Changing these versions, or the types that they have, requires a new feature level."""
 _ABANDONED = {6: "4.0", 246: "7.0"}
 """Types that only Redis release candidates wrote. Redis itself rejects them."""
-_HASH_TEMPLATES = (29, 30, 31, 32, 242)
-"""The types and the opcode with which Redis 8.10 saves hashes that share their field names."""
 
 _Unpack = Callable[[bytes], Iterator[bytes]]
 
 _PLAIN_NODE, _PACKED_NODE = 1, 2
+_EXPIRING_SET = "set with expiring members"
 _SPECIAL_SCORES = {253: b"nan", 254: b"inf", 255: b"-inf"}
 
 _MODULE_ALPHABET = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"
@@ -100,9 +102,11 @@ class Encodings:
         self._version = version
         self.is_valkey = version >= _FIRST_OF_VALKEY
         """Whether only Valkey writes this version."""
-        self.is_known = version <= (_LATEST_OF_VALKEY if self.is_valkey else _LATEST_OF_REDIS)
-        """Whether this module knows all the types of this version."""
-        self.readers = _OF_VALKEY if self.is_valkey else _OF_REDIS
+        last = _LAST_RESTORED_OF_VALKEY if self.is_valkey else _LAST_RESTORED_OF_REDIS
+        self.is_restorable = version <= last
+        """Whether `RESTORE` accepts this version."""
+        of_redis = _OF_REDIS if version <= OF_REDIS_8_8 else _OF_REDIS_8_10
+        self.readers = _OF_VALKEY if self.is_valkey else of_redis
 
     def unknown(self, code: int, scanner: Scanner) -> RdbError:
         """Returns the error to raise when the last byte read is neither a type nor an opcode."""
@@ -113,13 +117,8 @@ class Encodings:
                 f"release candidate of Redis {_ABANDONED[code]} writes: remove the functions and "
                 "the keys of modules there, and save it again"
             )
-        if self.is_known:
+        if self._version <= (_LATEST_OF_VALKEY if self.is_valkey else _LATEST_OF_REDIS):
             return scanner.damaged(f"the type {code} is unknown")
-        if code in _HASH_TEMPLATES and not self.is_valkey:
-            return RdbError(
-                f"the RDB data has a hash template of Redis 8.10 at byte {offset}, which Quorate "
-                "cannot read: write those hashes anew without templates, and take the data again"
-            )
         return RdbError(
             f"the RDB data has the unknown type {code} at byte {offset}, and its version "
             f"{self._version} is newer than this release of Quorate: install a later one"
@@ -152,6 +151,17 @@ def _quicklist_of_listpacks(scanner: Scanner) -> Iterator[bytes]:
             yield scanner.string()
         else:
             raise scanner.damaged(f"a list has a node of the unknown kind {kind}")
+
+
+def _packed_expiring_set(scanner: Scanner) -> RdbValue:
+    """Reads a small set of Redis 8.12, which keeps this type after its last deadline is removed."""
+    scanner.skip(8)  # the earliest deadline
+    try:
+        entries = scanner.packed(listpack)
+        deadlines = {member: _next_number(entries) for member in entries}
+    except PackingError as error:
+        raise scanner.damaged(str(error)) from error
+    return UnsupportedValue(_EXPIRING_SET) if any(deadlines.values()) else SetValue(deadlines)
 
 
 # ---------------------------------------------------------------------- sorted sets
@@ -226,6 +236,29 @@ def _valkey_expiring_fields(scanner: Scanner) -> Iterator[Field]:
         yield field, value, None if deadline_ms == -1 else deadline_ms
 
 
+def _template_fields(scanner: Scanner, *, is_packed: bool, has_names: bool) -> Iterator[Field]:
+    """Yields the fields of a hash that shares its field names with others, since Redis 8.10.
+
+    A `DUMP` payload has the names before the values. A file has only the id of their template.
+    Packed values always start with that id.
+    """
+    names = None
+    if has_names:
+        names = [*(_strings(scanner) if scanner.length() else scanner.packed(listpack))]
+    values = scanner.packed(listpack) if is_packed else iter(scanner.string, None)
+    if is_packed and scanner.unheld_bytes:
+        return
+    if is_packed or names is None:
+        template = _next_number(values) if is_packed else scanner.length()
+        names = names or scanner.templates.get(template)
+    if not names:
+        raise scanner.damaged("a hash has no template")
+    for name in names:
+        yield name, _next_entry(values), None
+    if is_packed and next(values, None) is not None:
+        raise scanner.damaged("a hash has more values than its template has fields")
+
+
 def _next_entry(entries: Iterator[bytes]) -> bytes:
     """Returns the next entry of a packed collection; raises `PackingError` if there is none."""
     entry = next(entries, None)
@@ -260,6 +293,22 @@ def _skip_array(scanner: Scanner) -> str:
             case kind:
                 raise scanner.damaged(f"an array has an element of the unknown kind {kind}")
     return "array"
+
+
+def _skip_bitmap(scanner: Scanner) -> str:
+    """Skips a Roaring bitmap of Redis 8.12, and returns the name of the type."""
+    scanner.length()
+    scanner.skip_string()
+    return "bitmap"
+
+
+def _skip_expiring_set(scanner: Scanner) -> str:
+    """Skips a large set of Redis 8.12 in which some member expires, and names the type."""
+    scanner.skip(8)  # the earliest deadline
+    for _ in range(scanner.length()):
+        scanner.length()
+        scanner.skip_string()
+    return _EXPIRING_SET
 
 
 def _skip_path_hash(scanner: Scanner) -> str:
@@ -360,4 +409,14 @@ _OF_REDIS = _COMMON | {
     26: _stream(4),
     27: _stream(5),
     28: _unsupported(_skip_array),
+}
+
+_OF_REDIS_8_10 = _OF_REDIS | {
+    29: _collection(HashValue, partial(_template_fields, is_packed=True, has_names=True)),
+    30: _collection(HashValue, partial(_template_fields, is_packed=True, has_names=False)),
+    31: _collection(HashValue, partial(_template_fields, is_packed=False, has_names=True)),
+    32: _collection(HashValue, partial(_template_fields, is_packed=False, has_names=False)),
+    33: _unsupported(_skip_bitmap),
+    34: _packed_expiring_set,
+    35: _unsupported(_skip_expiring_set),
 }

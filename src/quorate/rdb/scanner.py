@@ -76,6 +76,8 @@ class Scanner:
         """The length of the last string above `max_held_bytes`. The caller resets it to 0."""
         self.skipped_producers = 0
         """How many producers' states of `XADD ... IDMP` were skipped in streams."""
+        self.templates: dict[int, list[bytes]] = {}
+        """The field names of the hash templates that the file has defined so far, by id."""
         self._read = stream.read
         self._max_string_bytes = max_string_bytes
         self._max_held_bytes = max_held_bytes

@@ -10,7 +10,7 @@ error. Data that cannot be decoded is called damaged only if its checksum does n
 import contextlib
 import re
 from collections.abc import Generator, Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from quorate.kv.data.keyspace import LARGEST_VALUE_BYTES
 from quorate.rdb.dialects import OF_REDIS_7_4
@@ -42,13 +42,14 @@ MODULE_DATA = b"has-module-data"
 """An auxiliary field that we add if modules have saved data besides their keys."""
 DEDUPLICATION = b"has-deduplication"
 """An auxiliary field that we add if a stream has the state of `XADD ... IDMP`."""
-
-SIGNATURES = (b"REDIS", b"VALKEY")
-SIGNATURE_BYTES = 6
+NO_EVICTION = b"has-blessed-keys"
+"""An auxiliary field that we add if `BLESS` protects a key from eviction."""
 
 _HEADER = re.compile(rb"REDIS(\d{4})|VALKEY(\d{3})")
 _HEADER_BYTES = 9
 _FIRST_WITH_CHECKSUM = 5
+_MAX_COUNT_BYTES = 22
+"""The longest line that gives the number of a command's arguments, or the length of one."""
 _STRING: Final = 0
 """The type of a key that holds a string."""
 
@@ -68,9 +69,22 @@ class _OtherServerError(RdbError):
     """The data has one of the codes in `_OF_OTHER_SERVERS`."""
 
 
+class InlineCommandError(SourceError):
+    """The data contains an `InlineCommand`, so it has to be replayed like an append-only file."""
+
+
+class InlineCommand(NamedTuple):
+    """A write between the keys, which Valkey 9.2 sends if it serves a replica without forking."""
+
+    database: int
+    arguments: list[bytes]
+
+
 class Opcode:
     """The first bytes of the items that are not keys."""
 
+    NO_EVICTION: Final = 241
+    TEMPLATE: Final = 242  # in Valkey: an inline command
     KEY_METADATA: Final = KEY_METADATA  # in Valkey: slots that are being moved to the server
     SLOT_INFO: Final = 244
     LIBRARY: Final = 245
@@ -88,6 +102,16 @@ class Opcode:
 def read_records(
     stream: ByteStream, auxiliary: dict[bytes, bytes] | None = None
 ) -> Generator[Record]:
+    """Like `read_items`, but raises `InlineCommandError` at a command."""
+    for item in read_items(stream, {} if auxiliary is None else auxiliary):
+        if isinstance(item, InlineCommand):
+            raise InlineCommandError("it has commands between its keys: import it as a file")
+        yield item
+
+
+def read_items(
+    stream: ByteStream, auxiliary: dict[bytes, bytes]
+) -> Generator[Record | InlineCommand]:
     """Yields all records in RDB data, including expired keys, without reading past its end.
 
     The checksum comes last, so the records are verified only once all have been read.
@@ -111,7 +135,7 @@ def read_records(
             )
         version = int(header[1] or header[2])
         try:
-            yield from _Items(scanner, version).records({} if auxiliary is None else auxiliary)
+            yield from _Items(scanner, version).records(auxiliary)
             if version >= _FIRST_WITH_CHECKSUM:
                 scanner.check_sum()
         except RdbError as error:
@@ -190,7 +214,7 @@ class _Items:
         self._is_hash = False  # whether `_last_key` is one
         self._expiring_member: bytes | None = None
 
-    def records(self, auxiliary: dict[bytes, bytes]) -> Iterator[Record]:
+    def records(self, auxiliary: dict[bytes, bytes]) -> Iterator[Record | InlineCommand]:
         """Yields the records up to the opcode that ends a file."""
         scanner, readers = self._scanner, self._encodings.readers
         database, deadline_ms = 0, None
@@ -214,9 +238,8 @@ class _Items:
                 yield LibraryRecord(self._whole_string())
             elif code == Opcode.AUXILIARY:
                 yield from self._auxiliary_field(auxiliary)
-            elif code == Opcode.SLOT_INFO:
-                scanner.skip_lengths(3)
-                auxiliary[b"slot-info"] = b""  # Valkey writes a field of this name instead
+            elif code == Opcode.TEMPLATE and self._encodings.is_valkey:
+                yield from self._command(database)
             else:
                 self._read_other(code, auxiliary)
         if scanner.skipped_producers:
@@ -250,6 +273,21 @@ class _Items:
             raise self._scanner.damaged("a string is too long")
         return string
 
+    def _command(self, database: int) -> Iterator[InlineCommand]:
+        take = self._scanner.take
+        name, *others = [take(self._count(b"$") + 2)[:-2] for _ in range(self._count(b"*"))]
+        if name.upper() not in {b"MULTI", b"EXEC"}:
+            yield InlineCommand(database, [name.upper(), *others])
+
+    def _count(self, sign: bytes) -> int:
+        """Reads a line of RESP with the number of arguments, or with an argument's length."""
+        line = b""
+        while len(line) < _MAX_COUNT_BYTES and not line.endswith(b"\n"):
+            line += self._scanner.take(1)
+        if line[:1] != sign or not re.fullmatch(rb"(?:\$0|.[1-9]\d*)\r\n", line):
+            raise self._scanner.damaged("a command is malformed")
+        return int(line[1:])
+
     def _auxiliary_field(self, auxiliary: dict[bytes, bytes]) -> Iterator[Record]:
         name, value = self._whole_string(), self._whole_string()
         if name == b"lua":  # before Redis 7.0, in the data for a replica
@@ -258,6 +296,8 @@ class _Items:
             self._expiring_member = value
         elif name == b"keydb-subexpire-when":
             yield self._member_deadline(value)
+        elif name == b"cluster-asm-task" and b":import:" in value:
+            raise self._moving_slots()
         elif len(auxiliary) < MAX_AUXILIARY_FIELDS and len(name + value) <= MAX_AUXILIARY_BYTES:
             auxiliary[name] = value
 
@@ -277,6 +317,15 @@ class _Items:
         if code in {Opcode.MODULE_DATA, Opcode.KEY_METADATA}:
             auxiliary[MODULE_DATA] = b""
         match code:
+            case Opcode.NO_EVICTION if not self._encodings.is_valkey:
+                auxiliary[NO_EVICTION] = b""
+            case Opcode.TEMPLATE:
+                template = scanner.length()
+                names = [self._whole_string() for _ in range(scanner.length())]
+                scanner.templates[template] = names
+            case Opcode.SLOT_INFO:
+                scanner.skip_lengths(3)
+                auxiliary[b"slot-info"] = b""  # Valkey writes a field of this name instead
             case Opcode.IDLE_TIME:
                 scanner.length()
             case Opcode.FREQUENCY:
@@ -286,12 +335,15 @@ class _Items:
             case Opcode.MODULE_DATA:
                 skip_module(scanner)
             case Opcode.KEY_METADATA if self._encodings.is_valkey:
-                raise SourceError(
-                    f"byte {scanner.offset - 1} of the RDB data says that slots were being moved "
-                    "to the server, so some keys may be outdated: wait until that has ended, and "
-                    "copy the data again"
-                )
+                raise self._moving_slots()
             case Opcode.KEY_METADATA:
                 skip_key_metadata(scanner)
             case _:
                 raise self._encodings.unknown(code, scanner)
+
+    def _moving_slots(self) -> SourceError:
+        return SourceError(
+            f"byte {self._scanner.offset - 1} of the RDB data says that slots were being moved to "
+            "the server, so some keys may be outdated: wait until that has ended, and copy the "
+            "data again"
+        )

@@ -9,10 +9,12 @@ from tests.migration.random_writes import RandomWrites
 from tests.migration.sources import before_each, running_source
 from tests.support.eventually import eventually
 from tests.support.in_process import quorate
+from tests.support.packing import COMPRESSORS
 from tests.support.running import error_of
 from tests.transfer import rdb_bytes
 from tests.transfer.rdb_bytes import auxiliary
 
+from quorate.runtime.files.kinds import FileKind
 from quorate.wire.resp_client import encode_command
 
 pytestmark = [pytest.mark.processes, pytest.mark.long]
@@ -375,3 +377,48 @@ def test_deduplication_state_is_dropped_with_a_warning(target, tmp_path):
     ]:
         (tmp_path / "data").write_bytes(data)
         assert ("IDMP" in succeeds(target, tmp_path / "data", "--replace")) == is_dropped
+
+
+def test_protection_from_eviction_is_dropped_with_a_warning(target, tmp_path):
+    for data in [
+        rdb_bytes.file(b"\xf1", rdb_bytes.item(0, b"\x01v"), header=b"REDIS0017"),
+        commands("SET k v; BLESS SET k NO-EVICT"),
+    ]:
+        (tmp_path / "data").write_bytes(data)
+        assert "BLESS" in succeeds(target, tmp_path / "data", "--replace")
+        assert target.must("GETDEL", "k") == b"v"
+
+
+@pytest.mark.parametrize(("codec", "kind"), [(1, FileKind.LZ4), (2, FileKind.ZSTD)])
+def test_dump_and_base_file_that_valkey_has_compressed(target, tmp_path, codec, kind):
+    data = b"VCS\1%c\0\1" % codec + COMPRESSORS[kind](BASE)
+    folder = folder_with(tmp_path, commands("INCR balance"))
+    base = folder / "a.aof.1.base.rdb"
+    base.write_bytes(data[:-1])
+    assert "cut off" in error_of(run(target, folder))
+    base.write_bytes(data)
+    assert succeeds(target, folder) == ""
+    assert target.must("GETDEL", "balance") == b"101"
+    assert succeeds(target, base, "--single-file") == ""
+    assert target.must("GET", "balance") == b"100"
+
+
+def test_commands_between_the_keys_of_a_valkey_dump_are_replayed(target, tmp_path):
+    def inline(text):
+        return b"".join(b"\xf2" + commands(each) for each in text.split(";"))
+
+    data = rdb_bytes.file(
+        rdb_bytes.item(0, b"\x011", b"a"),
+        inline("MULTI; incr a; RENAME a b; EXEC; PHSET paths p FIELDS 1 f v"),
+        b"\xfe\x01" + rdb_bytes.item(0, b"\x015", b"b"),
+        inline("INCR b"),
+        header=b"VALKEY081",
+    )
+    (tmp_path / "dump.rdb").write_bytes(data)
+    assert "PHSET" in error_of(run(target, tmp_path))
+    ended = run(target, tmp_path, "--skip-unsupported")
+    assert b"paths" in ended.stderr
+    assert b"is not imported" not in ended.stdout
+    values = {name: key.value for name, key in target.contents().items()}
+    assert values == {(0, b"b"): b"2", (1, b"b"): b"6"}
+    assert "import it as a file" in error_of(run(target, "-", "--replace", stdin=data))

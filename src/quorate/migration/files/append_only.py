@@ -8,7 +8,9 @@ import contextlib
 import sqlite3
 import time
 from collections.abc import Iterator
+from itertools import groupby
 from pathlib import Path
+from typing import IO, Any
 
 from quorate.migration.comparison import note_keys
 from quorate.migration.files.layout import Part, has_changed, open_parts, unlisted
@@ -23,6 +25,8 @@ from quorate.migration.reports import (
     quoted,
     what_was_imported,
 )
+from quorate.runtime.files.kinds import FileKind
+from quorate.runtime.files.unpacking import UnpackError, unpacked
 from quorate.transfer import rdb, translation
 from quorate.transfer.aof import CommandReader
 from quorate.transfer.aof_changes import CommandEffect, Libraries, UnknownCommandError, changes_of
@@ -131,7 +135,7 @@ class _AofPass:
         for part in parts:
             try:
                 self._read_part(part)
-            except SourceError as error:
+            except (SourceError, UnpackError) as error:
                 raise SourceError(f"{part.path.name}: {error}") from None
             if self.dropped_bytes and part is not parts[-1]:
                 raise SourceError(
@@ -141,12 +145,13 @@ class _AofPass:
 
     def _read_part(self, part: Part) -> None:
         part.file.seek(0)
-        has_rdb = part.file.read(rdb.SIGNATURE_BYTES).startswith(rdb.SIGNATURES)
-        part.file.seek(0)
-        if has_rdb:
-            self._writer.load(self._keys_in(part))
-        elif part.path.suffix == ".rdb":
-            raise SourceError("it has no RDB data: copy it again")
+        with unpacked(part.file) as content:  # Valkey may compress a base file
+            if content.kind is FileKind.RDB:
+                self._read_rdb(part, content.stream)
+            elif part.path.suffix == ".rdb":
+                raise SourceError("it has no RDB data: copy it again")
+            if content.compressions and content.stream.read(1):
+                raise SourceError("it has compressed commands: unpack it")
         reader = CommandReader(part.file, part.size)
         for database, arguments in reader.commands():
             self.commands += 1
@@ -161,11 +166,28 @@ class _AofPass:
                 ) from None
         self.dropped_bytes = max(0, part.size - reader.offset)
 
-    def _keys_in(self, part: Part) -> Iterator[KeyRecord]:
-        for number, record in enumerate(rdb.read_records(part.file, self.auxiliary)):
+    def _read_rdb(self, part: Part, stream: IO[bytes]) -> None:
+        items = self._items_in(part, stream)
+        for are_keys, run in groupby(items, lambda item: isinstance(item, KeyRecord)):
+            if are_keys:
+                self._writer.load(run)
+                continue
+            for database, arguments in run:
+                self.commands += 1
+                try:
+                    self._execute(database, arguments)
+                except ValueError, IndexError:
+                    raise SourceError(
+                        f"the command {quoted(arguments[0])} has arguments that Quorate does not "
+                        "know: let Valkey load the data and save it again"
+                    ) from None
+
+    def _items_in(self, part: Part, stream: IO[bytes]) -> Iterator[Any]:
+        """Yields the keys and the inline commands of RDB data, and collects its libraries."""
+        for number, record in enumerate(rdb.read_items(stream, self.auxiliary)):
             if number % RECORDS_PER_REPORT == 0:
                 self._show_progress(part)
-            if isinstance(record, KeyRecord):
+            if isinstance(record, KeyRecord | rdb.InlineCommand):
                 yield record
             elif isinstance(record, LibraryRecord):
                 self.libraries.add(record)
@@ -185,7 +207,9 @@ class _AofPass:
             )
         if translation.has_deduplication(arguments):
             self.auxiliary[rdb.DEDUPLICATION] = b""
-        if name == b"FUNCTION":
+        if name == b"BLESS":
+            self.auxiliary[rdb.NO_EVICTION] = b""
+        elif name == b"FUNCTION":
             self.libraries.execute(arguments)
         elif name == b"SWAPDB":
             self._writer.swap(int(arguments[1]), int(arguments[2]))

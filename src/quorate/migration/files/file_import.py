@@ -95,7 +95,7 @@ class FileImport:
         with path.open("rb") as file:
             try:
                 auxiliary = self._of_content(file, str(path))
-            except _AppendOnlyError:
+            except _AppendOnlyError, rdb.InlineCommandError:
                 if not file.seekable():
                     raise
                 file.seek(0)

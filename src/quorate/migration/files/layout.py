@@ -10,7 +10,6 @@ import contextlib
 import math
 import os
 import re
-from itertools import filterfalse
 from pathlib import Path
 from typing import IO, NamedTuple
 
@@ -275,7 +274,8 @@ def reject_outdated_dump(dump: Path) -> None:
 def dumps_near(located: Path) -> list[Path]:
     """Returns the RDB files beside append-only files, starting with the last modified."""
     paths = [path for each in _data_directories(located) for path in _files_in(each, "*.rdb")]
-    return sorted(filterfalse(is_part, paths), key=os.path.getmtime, reverse=True)
+    others = [path for path in paths if not is_part(path) and path != located.absolute()]
+    return sorted(others, key=os.path.getmtime, reverse=True)
 
 
 def may_be_later(dump: Path, located: Path) -> bool:
@@ -315,7 +315,7 @@ def _begun_s(dump: Path) -> int | None:
     with dump.open("rb") as file, unpacked(file) as content:
         if content.kind is not FileKind.RDB:
             return None
-        next(rdb.read_records(content.stream, auxiliary), None)  # reads the leading fields
+        next(rdb.read_items(content.stream, auxiliary), None)  # reads the leading fields
     second = auxiliary.get(b"ctime", b"")
     return int(second) if second.isdigit() else 0
 

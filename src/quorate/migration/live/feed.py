@@ -50,8 +50,8 @@ MAX_LINE_BYTES = 4096
 _POLL_S = 0.02
 _HANDSHAKE = [
     [b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"],
-    # Without this, Valkey does not send hash field deadlines. Redis rejects the command.
-    [b"REPLCONF", b"version", b"9.0.0"],
+    # Valkey sends no snapshot if it has a type that this version lacks. Redis rejects the command.
+    [b"REPLCONF", b"version", b"9.2.0"],
 ]
 _FULL_RESYNC = re.compile(rb"\+FULLRESYNC (\w+) (\d+)")
 _SNAPSHOT_HEAD = re.compile(rb"\$(?:EOF:(?P<mark>.{40})|(?P<length>\d+))")

@@ -24,7 +24,7 @@ from quorate.migration.source import Source
 from quorate.migration.target import check_fatal
 from quorate.protocol.doubles import parse_double
 from quorate.transfer import translation
-from quorate.transfer.rdb import DEDUPLICATION
+from quorate.transfer.rdb import DEDUPLICATION, NO_EVICTION
 from quorate.transfer.replication import ReplicatedChange
 from quorate.transfer.translation import Key, Words
 
@@ -53,7 +53,7 @@ class SourceMirror:
         self.bitfields = 0
         """How many commands were `BITFIELD`."""
         self._context = context
-        self._has_deduplication = False
+        self._warned_of: set[bytes] = set()
         self._target = context.target
         self._omissions = context.omissions
         self._sets = (self.stale, self.skipped, self.foreign, self.hidden)
@@ -105,6 +105,9 @@ class SourceMirror:
         if name == b"FUNCTION":
             self.are_libraries_stale = True
             return []
+        if name == b"BLESS":
+            self._warn_once(NO_EVICTION)
+            return []
         if self._deletes_hidden(database, arguments):
             self.hidden.discard((database, arguments[1]))
             return []
@@ -114,9 +117,8 @@ class SourceMirror:
         )
         for key in written:
             source.check_owned(key)
-        if not self._has_deduplication and translation.has_deduplication(arguments):
-            self._has_deduplication = True
-            self._context.warn_of_skipped([DEDUPLICATION])
+        if translation.has_deduplication(arguments):
+            self._warn_once(DEDUPLICATION)
         commands = translation.translate(arguments)
         if (
             commands is None
@@ -129,6 +131,10 @@ class SourceMirror:
         return [
             _QueuedChange(self.deadlines.hold(database, each), written, read) for each in commands
         ]
+
+    def _warn_once(self, skipped: bytes) -> None:
+        self._context.warn_of_skipped({skipped} - self._warned_of)
+        self._warned_of.add(skipped)
 
     def is_write(self, database: int, arguments: Words, source_time_ms: int) -> bool:
         """Whether a command changes data, and is not the expiry of a key or of fields."""

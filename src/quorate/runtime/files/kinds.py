@@ -26,6 +26,7 @@ class FileKind(enum.Enum):
     XZ = "compressed with xz", "unpack it with `unxz`"
     ZSTD = "compressed with zstd", "unpack it with `unzstd`"
     LZ4 = "compressed with lz4", "unpack it with `unlz4`"
+    VCS = "wrapped by Valkey's rdbcompression", _IMPORT
     ZIP = "a zip file", "unpack it with `unzip`"
     TAR = "a tar file", "unpack it with `tar -xf`"
     RDB = "an RDB file of Redis", _IMPORT
@@ -68,6 +69,7 @@ _BINARY_SIGNATURES = {
     FileKind.XZ: rb"\xfd7zXZ\0",
     FileKind.ZSTD: rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18",  # pzstd begins with metadata
     FileKind.LZ4: rb"\x04\x22\x4d\x18|\x02\x21\x4c\x18",
+    FileKind.VCS: rb"VCS\x01[\x01\x02]\0\x01",  # version, codec, reserved, "RDB follows"
     FileKind.ZIP: rb"PK(?:\x03\x04|\x05\x06)",
     FileKind.RDB: rb"REDIS\d{4}|VALKEY\d{3}",
     FileKind.AOF: rb"(?:#TS:\d+\r\n)*\*\d+\r\n\$",

@@ -18,12 +18,15 @@ from typing import IO, NamedTuple
 
 from quorate.runtime.files.kinds import HEAD_BYTES, FileKind, kind_of
 
-COMPRESSIONS = frozenset({FileKind.GZIP, FileKind.BZIP2, FileKind.XZ, FileKind.ZSTD, FileKind.LZ4})
+COMPRESSIONS = frozenset(
+    {FileKind.GZIP, FileKind.BZIP2, FileKind.XZ, FileKind.ZSTD, FileKind.LZ4, FileKind.VCS}
+)
 CONTAINERS = frozenset({FileKind.TAR, FileKind.BACKUP, FileKind.ZIP})
 """The kinds that `members_of` reads."""
 MAX_COMPRESSIONS = 4
 """The maximum number of compression layers to remove. A download may compress a file again."""
 _CHUNK_BYTES = 256 * 1024
+_VCS_HEADER_BYTES = 7
 
 
 class UnpackError(ValueError):
@@ -188,6 +191,9 @@ def _decompressed(stream: IO[bytes], kind: FileKind) -> Iterator[IO[bytes]]:
         window = zstd.DecompressionParameter.window_log_max
         with zstd.ZstdFile(stream, options={window: window.bounds()[1]}) as frames:
             yield _checked(frames.read1, name, zstd.ZstdError)
+    elif kind is FileKind.VCS:
+        stream.read(_VCS_HEADER_BYTES)  # an ordinary lz4 or zstd frame follows
+        yield stream
     else:
         with contextlib.closing(_Lz4Process(stream)) as program:
             yield io.BufferedReader(_Reader(program.read), _CHUNK_BYTES)

@@ -66,7 +66,7 @@ def with_plain_value(
     try:
         payload = Payload(arguments[3], needs_checksum=True, max_string_bytes=max_string_bytes)
         kind: bytes = Defect.FOOTER
-        if payload.encodings.is_known:
+        if payload.encodings.is_restorable:
             kind, encoded = _encoded(payload.value())
             for part in encoded:
                 count_bytes(len(part))
