@@ -10,7 +10,7 @@ error. Data that cannot be decoded is called damaged only if its checksum does n
 import contextlib
 import re
 from collections.abc import Generator, Iterator
-from typing import Final, NamedTuple
+from typing import Final
 
 from quorate.kv.data.keyspace import LARGEST_VALUE_BYTES
 from quorate.rdb.dialects import OF_REDIS_7_4
@@ -19,6 +19,8 @@ from quorate.rdb.scanner import ByteStream, RdbError, Scanner
 from quorate.rdb.values import HashValue
 from quorate.transfer.records import (
     HashRecord,
+    InlineCommand,
+    InlineCommandError,
     KeyRecord,
     LibraryRecord,
     OversizedRecord,
@@ -67,17 +69,6 @@ _OF_OTHER_SERVERS = {
 
 class _OtherServerError(RdbError):
     """The data has one of the codes in `_OF_OTHER_SERVERS`."""
-
-
-class InlineCommandError(SourceError):
-    """The data contains an `InlineCommand`, so it has to be replayed like an append-only file."""
-
-
-class InlineCommand(NamedTuple):
-    """A write between the keys, which Valkey 9.2 sends if it serves a replica without forking."""
-
-    database: int
-    arguments: list[bytes]
 
 
 class Opcode:

@@ -5,7 +5,7 @@ to hold all of it in memory.
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import TypedDict
+from typing import NamedTuple, TypedDict
 
 import msgspec
 
@@ -28,6 +28,17 @@ from quorate.rdb.values import (
 
 class SourceError(Exception):
     """A source cannot be read; the message says where, why, and what to do."""
+
+
+class InlineCommandError(SourceError):
+    """RDB data contains an `InlineCommand`, so it has to be replayed like an append-only file."""
+
+
+class InlineCommand(NamedTuple):
+    """A write between the keys, which Valkey 9.2 sends if it serves a replica without forking."""
+
+    database: int
+    arguments: list[bytes]
 
 
 class KeyRecord(msgspec.Struct, frozen=True, gc=False, kw_only=True):

@@ -422,3 +422,10 @@ def test_commands_between_the_keys_of_a_valkey_dump_are_replayed(target, tmp_pat
     values = {name: key.value for name, key in target.contents().items()}
     assert values == {(0, b"b"): b"2", (1, b"b"): b"6"}
     assert "import it as a file" in error_of(run(target, "-", "--replace", stdin=data))
+
+
+def test_bitop_with_a_roaring_result_writes_its_destination(target, tmp_path):
+    """`BITROAROP` was skipped with the key `OR`, and its destination kept the old value."""
+    (tmp_path / "data").write_bytes(commands("SET a 1; SET b old; BITROAROP OR b a"))
+    assert succeeds(target, tmp_path / "data") == ""
+    assert target.must("GET", "b") == b"1"

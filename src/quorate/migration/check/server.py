@@ -19,7 +19,7 @@ _ADMINISTRATIVE = (
     MISSING_COMMANDS | MISSING_SUBCOMMANDS | {"cluster", "commandlog", "hotkeys", "trimslots"}
 )
 _PRODUCTS = {"ft": "RediSearch", "json": "RedisJSON", "ts": "RedisTimeSeries", "bf": "RedisBloom"}
-_NEWEST = {"Redis": (8, 10), "Valkey": (9, 2)}
+_NEWEST = {"Redis": (8, 12), "Valkey": (9, 2)}
 """The latest releases whose data formats `rdb.reader` recognises."""
 _IMPORT_COMMANDS = (b"PSYNC ? -1", b"REPLCONF", b"TIME", b"MULTI", b"EXEC", b"DUMP key")
 
@@ -89,12 +89,6 @@ def _check_modules(source: Source, report: CheckReport) -> None:
 
 
 def _check_format(source: Source, report: CheckReport) -> None:
-    if keys := int(source.info(b"stats").get("hash_template_keys", 0)):
-        report.problem(
-            f"the source stores {counted(keys, 'key')} with hash templates, which Quorate cannot "
-            "read: set hash-min-template-entries to 0, then delete those hashes and write them "
-            "again with HSET"
-        )
     product, _, version = source.name.partition(" ")
     if tuple(map(int, re.findall(r"\d+", version)[:2])) > _NEWEST[product]:
         report.gap(

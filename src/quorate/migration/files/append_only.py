@@ -7,7 +7,7 @@ pass, `AofReplay`, writes to the cluster. The import fails if a server modifies 
 import contextlib
 import sqlite3
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import groupby
 from pathlib import Path
 from typing import IO, Any
@@ -30,7 +30,7 @@ from quorate.runtime.files.unpacking import UnpackError, unpacked
 from quorate.transfer import rdb, translation
 from quorate.transfer.aof import CommandReader
 from quorate.transfer.aof_changes import CommandEffect, Libraries, UnknownCommandError, changes_of
-from quorate.transfer.records import KeyRecord, LibraryRecord, SourceError
+from quorate.transfer.records import InlineCommand, KeyRecord, LibraryRecord, SourceError
 from quorate.transfer.translation import Words
 
 MAX_UNKNOWN_COMMANDS = 1000
@@ -153,7 +153,13 @@ class _AofPass:
             if content.compressions and content.stream.read(1):
                 raise SourceError("it has compressed commands: unpack it")
         reader = CommandReader(part.file, part.size)
-        for database, arguments in reader.commands():
+        self._replay(part, reader.commands(), lambda: reader.offset)
+        self.dropped_bytes = max(0, part.size - reader.offset)
+
+    def _replay(
+        self, part: Part, commands: Iterator[tuple[int, Words]], offset: Callable[[], int]
+    ) -> None:
+        for database, arguments in commands:
             self.commands += 1
             if self.commands % RECORDS_PER_REPORT == 0:
                 self._show_progress(part)
@@ -161,33 +167,24 @@ class _AofPass:
                 self._execute(database, arguments)
             except ValueError, IndexError:
                 raise SourceError(
-                    f"the command {quoted(arguments[0])} at byte {reader.offset} has arguments "
+                    f"the command {quoted(arguments[0])} at byte {offset()} has arguments "
                     "that Quorate does not know: let Redis rewrite the files with BGREWRITEAOF"
                 ) from None
-        self.dropped_bytes = max(0, part.size - reader.offset)
 
     def _read_rdb(self, part: Part, stream: IO[bytes]) -> None:
         items = self._items_in(part, stream)
         for are_keys, run in groupby(items, lambda item: isinstance(item, KeyRecord)):
             if are_keys:
                 self._writer.load(run)
-                continue
-            for database, arguments in run:
-                self.commands += 1
-                try:
-                    self._execute(database, arguments)
-                except ValueError, IndexError:
-                    raise SourceError(
-                        f"the command {quoted(arguments[0])} has arguments that Quorate does not "
-                        "know: let Valkey load the data and save it again"
-                    ) from None
+            else:
+                self._replay(part, run, part.file.tell)
 
     def _items_in(self, part: Part, stream: IO[bytes]) -> Iterator[Any]:
         """Yields the keys and the inline commands of RDB data, and collects its libraries."""
         for number, record in enumerate(rdb.read_items(stream, self.auxiliary)):
             if number % RECORDS_PER_REPORT == 0:
                 self._show_progress(part)
-            if isinstance(record, KeyRecord | rdb.InlineCommand):
+            if isinstance(record, KeyRecord | InlineCommand):
                 yield record
             elif isinstance(record, LibraryRecord):
                 self.libraries.add(record)
@@ -209,6 +206,8 @@ class _AofPass:
             self.auxiliary[rdb.DEDUPLICATION] = b""
         if name == b"BLESS":
             self.auxiliary[rdb.NO_EVICTION] = b""
+        elif name == b"BITROAROP":  # differs only in how Redis stores the result
+            self._change_keys(database, [b"BITOP", *arguments[1:]])
         elif name == b"FUNCTION":
             self.libraries.execute(arguments)
         elif name == b"SWAPDB":

@@ -39,7 +39,13 @@ from quorate.migration.reports import (
 from quorate.runtime.files.kinds import FileKind
 from quorate.runtime.files.unpacking import CONTAINERS, Unpacked, UnpackError, unpacked
 from quorate.transfer import json_lines, rdb
-from quorate.transfer.records import KeyRecord, LibraryRecord, Record, SourceError
+from quorate.transfer.records import (
+    InlineCommandError,
+    KeyRecord,
+    LibraryRecord,
+    Record,
+    SourceError,
+)
 from quorate.transfer.translation import Key
 
 _IS_RDB = b"is-rdb"
@@ -95,7 +101,7 @@ class FileImport:
         with path.open("rb") as file:
             try:
                 auxiliary = self._of_content(file, str(path))
-            except _AppendOnlyError, rdb.InlineCommandError:
+            except _AppendOnlyError, InlineCommandError:
                 if not file.seekable():
                     raise
                 file.seek(0)

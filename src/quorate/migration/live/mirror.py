@@ -105,6 +105,8 @@ class SourceMirror:
         if name == b"FUNCTION":
             self.are_libraries_stale = True
             return []
+        if name == b"BITROAROP":  # differs only in how Redis stores the result
+            arguments = [b"BITOP", *arguments[1:]]
         if name == b"BLESS":
             self._warn_once(NO_EVICTION)
             return []
