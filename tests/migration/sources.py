@@ -27,6 +27,7 @@ _BUILD = Path(__file__).parents[2] / "build"
 PROGRAMS = {
     "debian": shutil.which("redis-check-rdb"),  # a whole Redis 7.0 under the name redis-server
     "redis": shutil.which(_BUILD / "redis/bin/redis-server"),
+    "redis8": shutil.which(_BUILD / "redis8/bin/redis-server"),
     "valkey": shutil.which(_BUILD / "valkey/bin/valkey-server"),
 }
 _SHORTER_WAITS = """
