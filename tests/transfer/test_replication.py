@@ -42,7 +42,7 @@ def test_stream_of_something_else_is_refused(data):
 
 @pytest.mark.parametrize(
     "command",
-    ["SET k v EX 5", "SETEX k 5 v", "EXPIRE k 5", "SET k v IFDEQ 0", "PFCOUNT k", "SORT j STORE k"],
+    ["SET k v EX 5", "SETEX k 5 v", "EXPIRE k 5", "SET k v IFEQ", "PFCOUNT k", "SORT j STORE k"],
 )
 def test_key_is_fetched_after_a_relative_time_or_a_result_that_may_differ(command):
     assert translate(words(command)) is None
@@ -52,9 +52,9 @@ def test_key_is_fetched_after_a_relative_time_or_a_result_that_may_differ(comman
 @pytest.mark.parametrize(
     ("command", "expected"),
     [
-        ("XADD s NOMKSTREAM MAXLEN = 5 limit 9 1-1 LIMIT 2", "XADD s MAXLEN = 5 1-1 LIMIT 2"),
-        ("XADD s KEEPREF IDMP p i minid 4 5-1 a b", "XADD s minid 4 5-1 a b"),
-        ("XTRIM s MINID = 4-0 LIMIT 9", "XTRIM s MINID = 4-0"),
+        ("XADD s NOMKSTREAM MAXLEN = 5 limit 9 1-1 LIMIT 2", "XADD s MAXLEN 5 1-1 LIMIT 2"),
+        ("XADD s KEEPREF IDMP p i minid 4 5-1 a b", "XADD s MINID 4-0 5-1 a b"),
+        ("XTRIM s MINID = 4-0 LIMIT 9", "XTRIM s MINID 4-0"),
         ("XTRIM s MAXLEN ~ 4", ""),
         ("XTRIM s MAXLEN 4 ACKED", ""),
         (FIRST_DELIVERY, f"{FIRST_DELIVERY}; XGROUP SETID s g 5-0"),
@@ -64,6 +64,11 @@ def test_key_is_fetched_after_a_relative_time_or_a_result_that_may_differ(comman
         ("HGETDEL h FIELDS 2 a b", "HDEL h a b"),
         ("HSETEX h FNX FIELDS 1 a 1", "HSET h a 1"),
         ("HSETEX h FXX PXAT 5 FIELDS 1 a 1", "HSET h a 1; HPEXPIREAT h 5 FIELDS 1 a"),
+        ("HSETEX h FIELDS 1 FIELDS 1 exat 5", "HSET h FIELDS 1; HPEXPIREAT h 5000 FIELDS 1 FIELDS"),
+        ("HPEXPIREAT h 5 nx fields 1 XX NX", "HPEXPIREAT h 5 FIELDS 1 XX"),
+        ("HPEXPIREAT h 5 FIELDS 2 a b GT", ""),
+        ("HSETEX h PXAT 4 PXAT 5 FIELDS 1 a 1", ""),
+        ("SET k v IFDEQ KEEPTTL pxat 4 PXAT 5", "SET k v PXAT 5"),
         ("HSETEX h KEEPTTL FIELDS 1 a 1", ""),
     ],
 )

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 from quorate.client.connection.access import Access
+from quorate.client.connection.ask import parse_status
 from quorate.client.core.engine.cluster_pin import ClusterPin
 from quorate.client.core.engine.interface import DriverCall
 from quorate.client.core.engine.route import KnownCluster, Profile, Route
@@ -32,6 +33,7 @@ from quorate.migration.reports import ImportFailedError
 from quorate.protocol.replies import ErrorReply
 from quorate.runtime.clock import monotonic_us
 from quorate.transfer.records import CLOCK_SCRIPT
+from quorate.wire.announcement import LEVELS
 
 FIRST_CONTACT_US = 5_000_000
 MAX_OUTAGE_US = 60_000_000
@@ -89,6 +91,12 @@ class Target:
         if isinstance(reply, Exception):
             raise ClusterLostError(f"the cluster refuses {arguments[0].decode()}: {reply}")
         return reply
+
+    def level(self) -> int:
+        """Returns the cluster's feature level, or this release's if the cluster does not tell."""
+        (reply,) = self.read(0, [[b"QUORATE.STATUS"]])
+        status = parse_status(reply) if isinstance(reply, bytes) else None
+        return min(status.level, LEVELS.highest) if status else LEVELS.highest
 
     def feed_streams(self) -> set[bytes]:
         """Returns the change feeds' stream keys. They are in database 0 and survive a flush."""

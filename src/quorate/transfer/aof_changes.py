@@ -2,17 +2,21 @@
 
 `translation.translate` does this for a live source, and handles some commands by having their keys
 fetched from that source. A file has no server to fetch from. This module therefore rewrites those
-commands into a form that `translate` accepts, or lets the cluster compute their results itself.
+commands into a form that is `replayable`, or lets the cluster compute their results itself.
 """
 
 from collections.abc import Iterator
 from typing import NamedTuple, Protocol
 
 from quorate.kv.commands.families import DATA_COMMANDS
+from quorate.kv.commands.hashes.field_expiry import NO_DEADLINE, is_met
+from quorate.kv.commands.sorted_sets.basic import zadd_option
 from quorate.kv.data.keyspace import DATABASES
+from quorate.kv.definitions.parsing import syntax_error
 from quorate.kv.definitions.shebang import library_name
 from quorate.kv.errors import RefusedError
 from quorate.rdb.values import PART_MEMBERS
+from quorate.transfer.calls import deadline_of_restore, expire_fields, simplified
 from quorate.transfer.rdb import read_dump, read_libraries
 from quorate.transfer.records import KeyRecord, LibraryRecord, StringRecord
 from quorate.transfer.translation import (
@@ -24,11 +28,9 @@ from quorate.transfer.translation import (
     Key,
     Words,
     commands_for,
-    expire_fields,
     keys_of,
+    replayable,
     size_of,
-    split_at_fields,
-    translate,
     why_unsupported,
 )
 
@@ -52,16 +54,7 @@ _MOVING = frozenset(b"MOVE RENAME RENAMENX".split())
 _WORDS_PER_MEMBER = dict.fromkeys(
     b"HDEL LPUSH LPUSHX PFADD RPUSH RPUSHX SADD SREM ZREM".split(), 1
 ) | dict.fromkeys(b"HMSET HSET ZADD".split(), 2)
-_ZADD_OPTIONS = frozenset(b"CH GT LT NX XX".split())
-_UNITS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
-"""For each option: its unit in milliseconds, and whether it is relative to now."""
-_UNIT_OF = {
-    b"EXPIRE": b"EX",
-    b"EXPIREAT": b"EXAT",
-    b"PEXPIRE": b"PX",
-    b"PSETEX": b"PX",
-    b"SETEX": b"EX",
-}
+REWRITE_REMOVES_IT = "a rewrite (BGREWRITEAOF) removes that command"
 
 
 class Destination(Protocol):
@@ -100,20 +93,28 @@ def changes_of(
 
     Raises:
         UnknownCommandError: Quorate does not know the command or its keys.
-        ValueError, IndexError: the arguments are invalid for the command.
+        RefusedError: the arguments are invalid, and do not show the command's keys.
         SourceError: the `RESTORE` payload is damaged.
     """
-    if arguments[0] in {b"RESTORE", b"RESTORE-ASKING"}:
-        yield from _restored(database, arguments, now_ms, cluster)
-        return
-    if arguments[0] in ON_STREAMS and not cluster.has_streams:
+    commands: list[Words] = []
+    try:
+        if arguments[0] in {b"RESTORE", b"RESTORE-ASKING"}:
+            yield from _restored(database, arguments, now_ms, cluster)
+            return
+        commands = simplified(arguments, now_ms)
+        problem = NO_STREAMS if arguments[0] in ON_STREAMS and not cluster.has_streams else None
+    except RefusedError as error:
+        if keys_of(database, arguments) is None:
+            raise
+        problem = why_not(arguments, error)
+    if problem is not None:
         written, _ = keys_of(database, arguments) or ([], [])
-        yield CommandEffect([], written, [], NO_STREAMS)
+        yield CommandEffect([], written, [], problem)
         return
-    for plain in _rewritten(database, arguments, now_ms, cluster):
-        for part in _in_parts(plain):
-            for change in _changes_of_plain(database, part):
-                yield _within_databases(change)
+    for command in commands:
+        for plain in _rewritten(database, command, cluster):
+            for part in _in_parts(plain):
+                yield from map(_within_databases, _changes_of_plain(database, part))
 
 
 def _within_databases(change: CommandEffect) -> CommandEffect:
@@ -130,17 +131,17 @@ def _changes_of_plain(database: int, arguments: Words) -> Iterator[CommandEffect
     if name == b"PFCOUNT":  # its only write was to cache the count
         return
     if (keys := keys_of(database, arguments)) is None:
-        raise UnknownCommandError
+        raise syntax_error() if name in DATA_COMMANDS else UnknownCommandError
     written, read = keys
-    commands = [arguments] if name in _COMPUTED else translate(arguments)
+    commands = [arguments] if name in _COMPUTED else replayable([arguments])
     if commands is None or len(arguments) > MAX_WORDS:
-        yield CommandEffect([], written, [], _why_not(arguments))
+        yield CommandEffect([], written, [], why_not(arguments))
     elif name in _MOVING:
         source, destination = written
         yield CommandEffect(commands, [destination], [source])
         if source != destination:  # the key is gone even if the cluster rejects the move
             yield CommandEffect([[b"DEL", source[1]]], [source], [])
-    elif name in _REPLACING and b"KEEPTTL" not in commands[0][3:]:
+    elif name in _REPLACING and (name != b"SET" or arguments[3:] != [b"KEEPTTL"]):
         used = DATA_COMMANDS[name].used_keys(arguments) if name not in {b"SET", b"DEL"} else []
         names = [key for key, _ in used]
         yield CommandEffect(commands, written, read + [k for k in written if names.count(k[1]) > 1])
@@ -148,18 +149,16 @@ def _changes_of_plain(database: int, arguments: Words) -> Iterator[CommandEffect
         yield CommandEffect(commands, written, read + written)
 
 
-def _why_not(arguments: Words) -> str:
-    return (
-        f"Quorate cannot replay its {arguments[0].decode()}, which a rewrite (BGREWRITEAOF) removes"
-    )
+def why_not(arguments: Words, error: RefusedError | None = None) -> str:
+    """Explains that a command cannot be replayed, and names the remedy."""
+    reason = "" if error is None else f" ({error.text})"
+    return f"Quorate cannot replay its {arguments[0].decode()}{reason}; {REWRITE_REMOVES_IT}"
 
 
 def _restored(
     database: int, arguments: Words, now_ms: int, cluster: Destination
 ) -> Iterator[CommandEffect]:
-    _, name, ttl, payload, *options = arguments
-    start_ms = 0 if b"ABSTTL" in map(bytes.upper, options) else now_ms
-    deadline_ms = start_ms + int(ttl) if int(ttl) else None
+    deadline_ms, name, payload = deadline_of_restore(arguments, now_ms), arguments[1], arguments[3]
     keys = [(database, name)]
     for record in read_dump(payload, database=database, key=name, deadline_ms=deadline_ms):
         assert isinstance(record, KeyRecord)
@@ -171,52 +170,28 @@ def _restored(
 # ---------------------------------------------------------------------- rewriting
 
 
-def _rewritten(database: int, arguments: Words, now_ms: int, cluster: Destination) -> list[Words]:
-    """Returns commands with the same effect, in the forms that Redis 7 sends to a replica."""
+def _rewritten(database: int, arguments: Words, cluster: Destination) -> list[Words]:
+    """Splits a `simplified` command by key, and resolves what depends on the fields' deadlines."""
     match arguments:
-        case [b"SET", name, value, *options]:
-            return _set(name, value, _expiry(options, now_ms))
-        case [b"SETEX" | b"PSETEX" as command, name, time, value]:
-            return _set(name, value, _expiry([_UNIT_OF[command], time], now_ms))
-        case [b"EXPIRE" | b"EXPIREAT" | b"PEXPIRE" as command, name, time, *_]:
-            return [[b"PEXPIREAT", name, _expiry([_UNIT_OF[command], time], now_ms)[1]]]
+        case [b"SET", name, value, *expiry]:
+            return _set(name, value, expiry)
         case [b"DEL" | b"UNLINK" | b"GETDEL", *names]:
             return [[b"DEL", name] for name in names]
-        case [b"DELIFEQ" | b"DELEX" | b"HGETDEL", *_]:
-            return translate(arguments) or [arguments]
         case [b"MSET" | b"MSETNX", *pairs]:
-            return _set_each(pairs, [])
-        case [b"MSETEX", count, *rest]:
-            end = 2 * int(count)
-            return _set_each(rest[:end], _expiry(rest[end:], now_ms))
-        case [b"HSETEX", name, *rest]:
-            options, pairs = split_at_fields(rest)
-            return _set_fields((database, name), pairs, _expiry(options, now_ms), cluster)
-        case [b"HPEXPIREAT", name, deadline, *rest]:
-            conditions, fields = split_at_fields(rest)
-            if conditions:
-                present = cluster.field_deadlines((database, name), fields)
-                fields = [
-                    field
-                    for field, old_ms in zip(fields, present, strict=True)
-                    if all(_is_met(each.upper(), old_ms, int(deadline)) for each in conditions)
-                ]
-            return [expire_fields(name, deadline, part) for part in _parts(fields, PART_MEMBERS)]
-    return [arguments]
-
-
-def _expiry(options: Words, now_ms: int) -> Words:
-    """Returns `PXAT ms`, `KEEPTTL` or nothing. Conditions are dropped, since they were met."""
-    arguments = iter(options)
-    for word in map(bytes.upper, arguments):
-        if word == b"KEEPTTL":
-            return [word]
-        if word in _UNITS:
-            unit_ms, is_relative = _UNITS[word]
-            return [b"PXAT", b"%d" % (int(next(arguments, b"")) * unit_ms + now_ms * is_relative)]
-        if word.startswith(b"IF"):  # such as `IFEQ value`
-            next(arguments, b"")
-    return []
+            return [each for name, value in _parts(pairs, 2) for each in _set(name, value, [])]
+        case [b"HSETEX", name, b"KEEPTTL", b"FIELDS", _, *pairs]:
+            fields = pairs[::2]
+            old = zip(fields, cluster.field_deadlines((database, name), fields), strict=True)
+            kept = [expire_fields(name, b"%d" % ms, [f]) for f, ms in old if ms is not None]
+            return [[b"HSET", name, *pairs], *kept]
+        case [b"HPEXPIREAT", name, deadline, b"FIELDS", _, *fields]:
+            pass
+        case [b"HPEXPIREAT", name, deadline, condition, b"FIELDS", _, *fields]:
+            old = zip(fields, cluster.field_deadlines((database, name), fields), strict=True)
+            fields = [f for f, ms in old if is_met(condition, ms or NO_DEADLINE, int(deadline))]
+        case _:
+            return [arguments]
+    return [expire_fields(name, deadline, part) for part in _parts(fields, PART_MEMBERS)]
 
 
 def _set(name: bytes, value: bytes, expiry: Words) -> list[Words]:
@@ -224,28 +199,6 @@ def _set(name: bytes, value: bytes, expiry: Words) -> list[Words]:
         return [[b"SET", name, value, *expiry]]
     first, *others = commands_for(StringRecord(database=0, key=name, value=value), may_exist=True)
     return [[*first, *expiry], *others]
-
-
-def _set_each(pairs: Words, expiry: Words) -> list[Words]:
-    named = zip(pairs[::2], pairs[1::2], strict=True)
-    return [arguments for name, value in named for arguments in _set(name, value, expiry)]
-
-
-def _set_fields(key: Key, pairs: Words, expiry: Words, cluster: Destination) -> list[Words]:
-    name, fields = key[1], pairs[::2]
-    commands = [[b"HSET", name, *pairs]]
-    if expiry == [b"KEEPTTL"]:
-        kept = zip(fields, cluster.field_deadlines(key, fields), strict=True)
-        commands += [expire_fields(name, b"%d" % ms, [f]) for f, ms in kept if ms is not None]
-    elif expiry:
-        commands += [expire_fields(name, expiry[1], part) for part in _parts(fields, PART_MEMBERS)]
-    return commands
-
-
-def _is_met(condition: bytes, old_ms: int | None, new_ms: int) -> bool:
-    if old_ms is None:
-        return condition in {b"NX", b"LT"}
-    return {b"XX": True, b"GT": new_ms > old_ms, b"LT": new_ms < old_ms}.get(condition, False)
 
 
 def _in_parts(arguments: Words) -> list[Words]:
@@ -256,7 +209,7 @@ def _in_parts(arguments: Words) -> list[Words]:
     if len(arguments) <= 2 * PART_MEMBERS and size <= MAX_BYTES:
         return [arguments]
     start = 2
-    while arguments[0] == b"ZADD" and arguments[start].upper() in _ZADD_OPTIONS:
+    while arguments[0] == b"ZADD" and zadd_option(arguments[start]):
         start += 1
     length = _WORDS_PER_MEMBER[arguments[0]] * (PART_MEMBERS if size <= MAX_BYTES else 1)
     return [arguments[:start] + part for part in _parts(arguments[start:], length)]
@@ -286,18 +239,18 @@ class Libraries:
         self._by_name[name] = record
 
     def execute(self, arguments: Words) -> None:
-        """Executes `FUNCTION`. Raises `ValueError` or `IndexError` for unknown arguments."""
-        match arguments[1].upper(), arguments[2:]:
-            case b"LOAD", [*_, code]:
-                self.add(LibraryRecord(code))
-            case b"DELETE", [name]:
-                self._by_name.pop(name, None)
-            case b"FLUSH", _:
+        """Executes `FUNCTION`. Raises `RefusedError` for unknown arguments."""
+        match [word.upper() for word in arguments[1:]]:
+            case [b"LOAD", *options, _] if set(options) <= {b"REPLACE"}:
+                self.add(LibraryRecord(arguments[-1]))
+            case [b"DELETE", _]:
+                self._by_name.pop(arguments[2], None)
+            case [b"FLUSH"] | [b"FLUSH", b"ASYNC" | b"SYNC"]:
                 self._by_name.clear()
-            case b"RESTORE", [payload, *policy]:
-                if b"FLUSH" in map(bytes.upper, policy):
+            case [b"RESTORE", _, *policy] if policy in ([], [b"APPEND"], [b"REPLACE"], [b"FLUSH"]):
+                if policy == [b"FLUSH"]:
                     self._by_name.clear()
-                for record in read_libraries(payload):
+                for record in read_libraries(arguments[2]):
                     self.add(record)
             case _:
-                raise ValueError(arguments[1])
+                raise syntax_error()

@@ -3,13 +3,8 @@
 A command from the replication stream is replayed only if it is known to produce identical bytes in
 Redis and Quorate. For any other command, the import fetches the written keys from the source again.
 A command from a later Redis release is therefore slower to import, but never imported incorrectly.
-
-Redis replicates a command only if it changed something, and replaces random or blocking commands by
-their effects. This module removes conditions such as `NX`, because they were already met, and
-because the cluster's expiry times differ from the source's during an import.
 """
 
-from collections import Counter
 from itertools import chain
 from typing import Final
 
@@ -17,9 +12,12 @@ from quorate.kv.commands.families import DATA_COMMANDS
 from quorate.kv.commands.hashes.field_expiry import LATEST_FIELD_DEADLINE_MS
 from quorate.kv.data.keyspace import DATABASES, LARGEST_VALUE_BYTES
 from quorate.kv.definitions.access import WRITE
+from quorate.kv.definitions.parsing import parse_count
+from quorate.kv.errors import RefusedError
 from quorate.kv.parts import length_of_few
 from quorate.protocol.stream_ids import format_id
 from quorate.rdb.values import ConsumerItem, EntryItem, GroupItem, HistoryItem, StreamItem
+from quorate.transfer.calls import expire_fields, parse, simplified, with_exact_trimming
 from quorate.transfer.records import (
     HashRecord,
     KeyRecord,
@@ -52,23 +50,20 @@ ON_DATABASES = frozenset(b"FLUSHALL FLUSHDB SWAPDB".split())
 ANSWER_ONE = frozenset(b"COPY MOVE PEXPIREAT RENAMENX".split())
 """These commands changed data in the source, so a reply of 0 shows that the cluster differs."""
 
-# The commands that are replayed unchanged. This excludes HyperLogLogs (their bytes depend on
+# The commands that are replayed. This excludes HyperLogLogs (their bytes depend on
 # settings and on a cached count), sums of scores and distances (rounding), and results whose order
 # Redis does not define.
 _REPEATED = frozenset(
     b"""
     APPEND BITFIELD BITOP COPY DECR DECRBY DEL GETDEL GETSET HDEL HINCRBY HMSET HPERSIST HSET INCR
-    INCRBY LINSERT LMOVE LPOP LPUSH LPUSHX LREM LSET LTRIM MOVE MSET MSETNX PERSIST RENAME RENAMENX
-    RPOP RPOPLPUSH RPUSH RPUSHX SADD SDIFFSTORE SETBIT SETNX SETRANGE SINTERSTORE SMOVE SREM
-    SUNIONSTORE UNLINK ZADD ZDIFFSTORE ZINCRBY ZPOPMAX ZPOPMIN ZREM ZREMRANGEBYRANK ZREMRANGEBYSCORE
+    INCRBY LINSERT LMOVE LPOP LPUSH LPUSHX LREM LSET LTRIM MOVE MSET MSETNX PERSIST PEXPIREAT RENAME
+    RENAMENX RPOP RPOPLPUSH RPUSH RPUSHX SADD SDIFFSTORE SET SETBIT SETNX SETRANGE SINTERSTORE SMOVE
+    SREM SUNIONSTORE UNLINK ZADD ZDIFFSTORE ZINCRBY ZPOPMAX ZPOPMIN ZREM ZREMRANGEBYRANK
+    ZREMRANGEBYSCORE
     """.split()
 )
 ON_STREAMS = frozenset(b"XACK XADD XCLAIM XDEL XGROUP XSETID XTRIM".split())
 """Redis replicates all stream changes as these commands, with exact ids, lengths and times."""
-_CONDITIONS = frozenset(b"FNX FXX GET GT LT NX XX".split())
-_IGNORED_OF_STREAMS = {b"NOMKSTREAM": 1, b"KEEPREF": 1, b"LIMIT": 2, b"IDMPAUTO": 2, b"IDMP": 3}
-"""The `XADD` and `XTRIM` options that do not affect a replica's entries, with their word counts."""
-_MAX_OPTION_WORDS = 8
 
 
 # ---------------------------------------------------------------------- records
@@ -167,10 +162,6 @@ def _word(value: bytes | int | None) -> bytes:
     return value if isinstance(value, bytes) else b"%d" % (-1 if value is None else value)
 
 
-def expire_fields(key: bytes, deadline_ms: bytes, fields: Words) -> Words:
-    return [b"HPEXPIREAT", key, deadline_ms, b"FIELDS", b"%d" % len(fields), *fields]
-
-
 def longest_member(record: KeyRecord) -> bytes:
     """Returns the longest argument, other than the key, that a record needs."""
     if isinstance(record, StringRecord):
@@ -208,100 +199,40 @@ def translate(words: Words) -> list[Words] | None:
     The command's name is in upper case. In the result, a deadline appears only in these three
     forms: `SET key value PXAT ms`, `PEXPIREAT key ms` and `HPEXPIREAT key ms FIELDS ...`.
     """
-    if len(words) > MAX_WORDS or size_of(words) > MAX_BYTES:
+    try:
+        return replayable(simplified(words, None))
+    except RefusedError:
         return None
-    if words[0] in _REPEATED:
-        return [words]
-    if words[0] in ON_STREAMS:
-        return _on_stream(words)
-    match words:
-        case [b"SET", key, value, *options]:
-            return _set([key, value], options)
-        case [b"MSETEX", count, *rest] if count.isdigit():
-            end = 2 * int(count)
-            return _set(rest[:end], rest[end:])
-        case [b"DELEX" | b"DELIFEQ", key, *_]:
-            return [[b"DEL", key]]
-        case [b"PEXPIREAT", key, deadline, *_]:
-            return [[b"PEXPIREAT", key, deadline]]
-    return _on_hash(words)
 
 
-def _set(pairs: Words, options: Words) -> list[Words] | None:
-    rest = _without_conditions(options)
-    match rest:
-        case [] | [b"KEEPTTL"] | [b"PXAT", _]:
-            return [[b"SET", *pairs[at : at + 2], *rest] for at in range(0, len(pairs), 2)]
-    return None
-
-
-def _on_hash(words: Words) -> list[Words] | None:
-    match words:
-        case [b"HGETDEL", key, marker, _, *fields] if marker.upper() == b"FIELDS":
-            return [[b"HDEL", key, *fields]]
-        case [b"HSETNX", *arguments]:
-            return [[b"HSET", *arguments]]
-        case [b"HPEXPIREAT", key, deadline, marker, _, *fields] if marker.upper() == b"FIELDS":
-            return [expire_fields(key, deadline, fields)]
-        case [b"HPEXPIREAT", key, deadline, _, marker, b"1", field] if marker.upper() == b"FIELDS":
+def replayable(commands: list[Words]) -> list[Words] | None:
+    """Like `translate`, for commands that are `simplified`."""
+    first = commands[0]
+    if sum(map(len, commands)) > MAX_WORDS or sum(map(size_of, commands)) > MAX_BYTES:
+        return None
+    if first[0] in _REPEATED:
+        return commands
+    match first:
+        case [b"HPEXPIREAT", _, _, b"FIELDS", *_]:
+            return commands
+        case [b"HPEXPIREAT", key, deadline, _, b"FIELDS", b"1", field]:
             # With several fields, some releases also send those that did not meet the condition.
             return [expire_fields(key, deadline, [field])]
-        case [b"HSETEX", key, *rest] if b"FIELDS" in map(bytes.upper, rest[:_MAX_OPTION_WORDS]):
-            options, pairs = split_at_fields(rest)
-            match _without_conditions(options):
-                case []:
-                    return [[b"HSET", key, *pairs]]
-                case [b"PXAT", deadline]:
-                    return [[b"HSET", key, *pairs], expire_fields(key, deadline, pairs[::2])]
-    return None
-
-
-def split_at_fields(arguments: Words) -> tuple[Words, Words]:
-    """Returns the words before `FIELDS count` and those after it, or raises `ValueError`."""
-    marker = [word.upper() for word in arguments[:_MAX_OPTION_WORDS]].index(b"FIELDS")
-    return arguments[:marker], arguments[marker + 2 :]
-
-
-def _on_stream(words: Words) -> list[Words] | None:
-    match words:
-        case [b"XADD" | b"XTRIM", *_]:
-            return _with_exact_trimming(words)
-        case [b"XCLAIM", key, group, _, _, claimed, *_, b"1", b"FORCE", b"JUSTID", b"LASTID", last]:
+        case [b"XCLAIM", key, group, _, _, claimed, b"TIME", _, b"RETRYCOUNT", b"1", *rest]:
             # A claim of the group's last id is a first delivery. Redis 7.2 does not send the new
             # `entries-read`, and the old value would make the lag permanently wrong. `SETID` marks
             # the value as unknown until the group catches up, or a later Redis release sends it.
-            return [words, [b"XGROUP", b"SETID", key, group, last]] if claimed == last else [words]
-    return [words]
-
-
-def _with_exact_trimming(words: Words) -> list[Words] | None:
-    """Removes the options that replicas ignore.
-
-    Redis replicates `~` as exact trimming, but leaves `LIMIT` in the command.
-    """
-    kept, at = words[:2], 2
-    while at < len(words) and words[at].isalpha():  # options are alphabetic, and ids are not
-        option = words[at].upper()
-        if option in {b"MAXLEN", b"MINID"} and words[at + 1 : at + 2] != [b"~"]:
-            end = at + 2 + (words[at + 1 : at + 2] == [b"="])
-            kept, at = kept + words[at:end], end
-        elif option in _IGNORED_OF_STREAMS:
-            at += _IGNORED_OF_STREAMS[option]
-        else:
-            return None
-    return [kept + words[at:]]
+            if rest == [b"FORCE", b"JUSTID", b"LASTID", claimed]:
+                return [first, [b"XGROUP", b"SETID", key, group, claimed]]
+    return commands if first[0] in ON_STREAMS else None
 
 
 def has_deduplication(words: Words) -> bool:
     """Whether a command is `XADD` with `IDMP` or `IDMPAUTO`, which `translate` removes."""
-    if words[0] != b"XADD" or (translated := _with_exact_trimming(words)) is None:
+    try:
+        return words[0] == b"XADD" and bool(with_exact_trimming(words)[1] - {b"KEEPREF"})
+    except RefusedError:
         return False
-    removed = Counter(words) - Counter(translated[0]) if translated != [words] else ()
-    return any(word.upper() in {b"IDMP", b"IDMPAUTO"} for word in removed)
-
-
-def _without_conditions(options: Words) -> Words:
-    return [word for word in map(bytes.upper, options) if word not in _CONDITIONS]
 
 
 def why_no_swap(one: int, other: int) -> str | None:
@@ -315,14 +246,19 @@ def why_no_swap(one: int, other: int) -> str | None:
 
 
 def keys_of(database: int, arguments: Words) -> tuple[list[Key], list[Key]] | None:
-    """Returns the keys that a command writes, and those that it only reads; None if unknown."""
+    """Returns the keys that a command writes, and those that it only reads; None if unknown.
+
+    Raises:
+        RefusedError: the arguments do not show which database `COPY` or `MOVE` writes to.
+    """
     name = arguments[0]
     if name == b"MOVE":
-        return [(database, arguments[1]), (int(arguments[2]), arguments[1])], []
+        key = parse(arguments[:3])[0][0]  # without the `REPLACE` of later Valkey releases
+        return [(database, key), (parse_count(arguments[2]), key)], []
     if name == b"COPY":
-        options = [word.upper() for word in arguments[3:]]
-        named = [int(options[n + 1]) for n, word in enumerate(options) if word == b"DB"]
-        return [([database, *named][-1], arguments[2])], [(database, arguments[1])]
+        (source, destination), options = parse(arguments)
+        other = parse_count(b"%d" % int(options.get("DB", database)))
+        return [(other, destination)], [(database, source)]
     if name == b"RESTORE-ASKING":
         return [(database, arguments[1])], []
     if name not in DATA_COMMANDS:

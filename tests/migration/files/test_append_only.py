@@ -80,6 +80,7 @@ def comparable(client):
         pytest.param("redis", "yes", 1, marks=pytest.mark.soak),
         pytest.param("redis", "no", 2, marks=pytest.mark.soak),
         ("valkey", "yes", 3),
+        pytest.param("redis8", "yes", 5, marks=pytest.mark.soak),
         pytest.param("debian", "no", 4, marks=pytest.mark.soak),
     ],
 )
@@ -191,6 +192,50 @@ def test_files_are_checked_before_anything_is_written(target, tmp_path, first, t
     assert error.endswith("Nothing was written")
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        "BITOP DIFF k a b",
+        "ZUNIONSTORE k 1 z AGGREGATE COUNT",
+        "GEOSEARCHSTORE k z BYPOLYGON 3 0 0 0 1 1 1",
+        "MOVE balance 1 REPLACE",
+        "COPY balance k NEW",
+        "SET k v NEW",
+        "SET k v IFEQ",
+        "MSETEX 2 k v",
+        "PEXPIREAT balance 5 NEW",
+        "HSETEX k FIELDS 1 f v NEW",
+        "HPEXPIREAT k 5 FIELDS 1 f NEW",
+        "HGETDEL k FIELDS 1 f NEW",
+        "ZADD k NEW 1 a",
+        "RESTORE k 0 payload NEW",
+        "XGROUP CREATE k g 0 MKSTREAM; XCLAIM k g c 0 1-1 NEW",
+        "XGROUP CREATE k g 0 MKSTREAM; XGROUP SETID k g 0 NEW",
+        "XDELEX k IDS 1 1-1",
+        "LPUSH k",
+        "FLUSHALL NEW",
+        "SWAPDB 0 -1",
+        "FUNCTION LOAD NEW code",
+    ],
+)
+def test_check_finds_arguments_that_a_node_rejects(target, tmp_path, command):
+    """The import ignored such an option, or failed after it had written the other keys."""
+    error = error_of(run(target, folder_with(tmp_path, commands(command))))
+    assert "BGREWRITEAOF" in error
+    assert error.endswith("Nothing was written")
+
+
+def test_key_of_a_rejected_command_can_be_skipped(target, tmp_path):
+    folder = folder_with(tmp_path, commands("BITOP DIFF k balance b; SET j 1 NEW"))
+    assert succeeds(target, folder, "--skip-unsupported").count("BGREWRITEAOF") == 2
+    assert target.must("KEYS", "*") == [b"balance"]
+
+
+def test_library_is_loaded_before_the_keys(target, tmp_path):
+    folder = folder_with(tmp_path, encode_command("FUNCTION", "LOAD", "#!js name=a\n"))
+    assert error_of(run(target, folder)).endswith("Nothing was written")
+
+
 def test_only_what_is_unsupported_at_the_end_counts(target, tmp_path):
     gone = f"XADD s DELREF 1-1 a b; DEL s; SET s 1; SET {'k' * 1001} 1; DEL {'k' * 1001}"
     gone += "; SELECT 17; SET far 1; FLUSHDB"
@@ -206,6 +251,9 @@ def test_replace_keeps_other_keys_apart_from_the_commands(target, tmp_path):
     folder = folder_with(tmp_path, commands("SET a 1; FLUSHALL; INCR counter; DEL kept counter2"))
     succeeds(target, folder, "--replace")
     assert target.must("MGET", "kept", "counter", "a", "balance") == [b"1", b"1", None, None]
+    succeeds(
+        target, folder_with(tmp_path, commands("RPUSH l 1; SORT l STORE no*pattern")), "--replace"
+    )
 
 
 @pytest.mark.parametrize(

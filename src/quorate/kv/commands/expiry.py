@@ -134,7 +134,7 @@ def _expire(context: Context, key: bytes, time_ms: int, start_ms: int | None, co
     """Sets a key to expire `time_ms` after `start_ms`, or at that Unix time if there is none."""
     database, options = context.database, context.options
     if options:
-        _check_options(options)
+        check_conditions(options)
     if not (fits_64_bits(time_ms) and fits_64_bits(time_ms + (start_ms or 0))):
         raise RefusedError(f"invalid expire time in '{command}' command")
     deadline_ms = (
@@ -152,7 +152,7 @@ def _expire(context: Context, key: bytes, time_ms: int, start_ms: int | None, co
     return 1
 
 
-def _check_options(options: Options) -> None:
+def check_conditions(options: Options) -> None:
     if "NX" in options and len(options) > 1:
         raise RefusedError("NX and XX, GT or LT options at the same time are not compatible")
     if "GT" in options and "LT" in options:

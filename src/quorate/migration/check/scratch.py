@@ -9,8 +9,9 @@ from quorate.kv.formats.entries import LoggedCommand, decode_reply, encode_reque
 from quorate.kv.machine import KeyValueMachine
 from quorate.protocol.levels import Since
 from quorate.protocol.replies import ErrorReply
+from quorate.transfer.calls import expire_fields
 from quorate.transfer.records import HashRecord, KeyRecord, ListRecord, SetRecord, SortedSetRecord
-from quorate.transfer.translation import Words, commands_for, expire_fields
+from quorate.transfer.translation import Words, commands_for
 
 _FILLER = b"\xa5" * (MAX_PACKED_BYTES + 1)
 _GROW_AND_SHRINK: dict[type[KeyRecord], list[Words]] = {

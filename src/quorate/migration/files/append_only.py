@@ -12,6 +12,8 @@ from itertools import groupby
 from pathlib import Path
 from typing import IO, Any
 
+from quorate.kv.definitions.parsing import parse_count
+from quorate.kv.errors import RefusedError
 from quorate.migration.comparison import note_keys
 from quorate.migration.files.layout import Part, has_changed, open_parts, unlisted
 from quorate.migration.files.replay import AofReplay, Rehearsal
@@ -29,12 +31,20 @@ from quorate.runtime.files.kinds import FileKind
 from quorate.runtime.files.unpacking import UnpackError, unpacked
 from quorate.transfer import rdb, translation
 from quorate.transfer.aof import CommandReader
-from quorate.transfer.aof_changes import CommandEffect, Libraries, UnknownCommandError, changes_of
+from quorate.transfer.aof_changes import (
+    REWRITE_REMOVES_IT,
+    CommandEffect,
+    Libraries,
+    UnknownCommandError,
+    changes_of,
+)
+from quorate.transfer.calls import parse
 from quorate.transfer.records import InlineCommand, KeyRecord, LibraryRecord, SourceError
 from quorate.transfer.translation import Words
 
 MAX_UNKNOWN_COMMANDS = 1000
 """At most this many unknown commands are reported by name."""
+_NOT_A_COMMAND = f"Quorate does not have it. Unless it belongs to a module, {REWRITE_REMOVES_IT}"
 
 
 def import_append_only(located: Path, context: ImportContext) -> dict[bytes, bytes]:
@@ -68,20 +78,20 @@ def import_append_only(located: Path, context: ImportContext) -> dict[bytes, byt
             reading = _AofPass(rehearsal, now_ms, console, "checking")
             reading.read(parts)
             for name in reading.unknown_commands:
-                omissions.omit(f"the command {quoted(name)}", "Quorate does not have it")
+                omissions.omit(f"the command {quoted(name)}", _NOT_A_COMMAND)
             rehearsal.refuse_losses(omissions)
             _refuse_changes(located, parts)
             _warn_of_dropped_end(parts[-1], reading.dropped_bytes, console)
             context.check_is_empty()
-            replay = AofReplay(target, ledger, foreign, console)
+            libraries = sum(
+                context.load_code(record) is not None for record in reading.libraries.records()
+            )
+            replay = AofReplay(target, ledger, foreign, console, rehearsal.failed_trial)
             _AofPass(replay, now_ms, console, "loading").read(parts)
             replay.finish(omissions)
             keys = max(0, target.count_keys() - len(foreign))
         except sqlite3.OperationalError as error:
             raise temporary_files_failed(directory, error) from None
-        libraries = sum(
-            context.load_code(record) is not None for record in reading.libraries.records()
-        )
         _refuse_changes(located, parts)
         console.say(
             f"imported {what_was_imported(keys, libraries)} in {time.monotonic() - begun:.1f} s, "
@@ -165,7 +175,7 @@ class _AofPass:
                 self._show_progress(part)
             try:
                 self._execute(database, arguments)
-            except ValueError, IndexError:
+            except RefusedError, IndexError:
                 raise SourceError(
                     f"the command {quoted(arguments[0])} at byte {offset()} has arguments "
                     "that Quorate does not know: let Redis rewrite the files with BGREWRITEAOF"
@@ -211,8 +221,9 @@ class _AofPass:
         elif name == b"FUNCTION":
             self.libraries.execute(arguments)
         elif name == b"SWAPDB":
-            self._writer.swap(int(arguments[1]), int(arguments[2]))
+            self._writer.swap(*map(parse_count, parse(arguments)[0]))
         elif name in translation.ON_DATABASES:
+            parse(arguments)
             self._writer.clear(None if name == b"FLUSHALL" else [database])
         else:
             self._change_keys(database, arguments)

@@ -14,6 +14,7 @@ from itertools import groupby, islice
 from typing import Any
 
 from quorate.client.core.pipelines.runs import flatten_commands
+from quorate.kv.commands.sort_options import SortOptions
 from quorate.kv.data.keyspace import DATABASES
 from quorate.migration.comparison import scan
 from quorate.migration.deadlines import HeldDeadlines
@@ -22,7 +23,8 @@ from quorate.migration.loader import BATCH_BYTES, Loader
 from quorate.migration.reports import Console, ImportFailedError, Omissions, counted, named
 from quorate.migration.target import Sizes, Target, check_fatal
 from quorate.rdb.values import PART_MEMBERS
-from quorate.transfer.aof_changes import CommandEffect
+from quorate.transfer.aof_changes import REWRITE_REMOVES_IT, CommandEffect, why_not
+from quorate.transfer.calls import Trial
 from quorate.transfer.records import KeyRecord
 from quorate.transfer.translation import (
     ANSWER_ONE,
@@ -47,13 +49,22 @@ class AofReplay:
     """Writes the files' changes to the cluster in batches.
 
     Order is preserved within each database, and around commands that span databases.
+
+    Args:
+        trial: finds the commands to leave out; None if the dry run has found none.
     """
 
     def __init__(
-        self, target: Target, ledger: sqlite3.Connection, foreign: KeySet, console: Console
+        self,
+        target: Target,
+        ledger: sqlite3.Connection,
+        foreign: KeySet,
+        console: Console,
+        trial: Trial | None,
     ) -> None:
         self.has_streams = target.has_streams
         self._target = target
+        self._trial = trial
         self._foreign = foreign
         self._losses = _Losses(ledger, "losses")
         self._deadlines = HeldDeadlines(ledger, target, KeySet(ledger, "stale"), console, _HOLD_MS)
@@ -69,6 +80,8 @@ class AofReplay:
         loader.flush()
 
     def apply(self, database: int, change: CommandEffect) -> None:
+        if self._trial is not None:
+            change = _rejected(self._trial, database, change) or change
         if self._foreign:
             if change.is_deletion and change.written[0] in self._foreign:
                 return
@@ -90,7 +103,7 @@ class AofReplay:
             if key in self._foreign:
                 self._foreign.discard(key)
                 self._enqueue(key[0], CommandEffect([[b"DEL", key[1]]], [key], []))
-        has_pattern = any(w[0] == b"SORT" and b"*" in b"".join(w[2:]) for w in change.commands)
+        has_pattern = any(map(_sorts_by_pattern, change.commands))
         if any(key in self._foreign for key in change.read) or (
             has_pattern and self._foreign.has_any_of([database])
         ):
@@ -171,6 +184,23 @@ class AofReplay:
             raise ImportFailedError(f"the cluster refuses {arguments[0].decode()}: {reply}")
 
 
+def _rejected(trial: Trial, database: int, change: CommandEffect) -> CommandEffect | None:
+    """Returns the change with its problem if a node would reject the arguments, or else None."""
+    for arguments in change.commands:
+        if arguments[0] in {b"DEL", b"SET"}:  # frequent, and already parsed completely
+            continue
+        if (error := trial.rejection(database, arguments)) is not None:
+            return change._replace(commands=[], problem=why_not(arguments, error))
+    return None
+
+
+def _sorts_by_pattern(arguments: Words) -> bool:
+    if arguments[0] != b"SORT":
+        return False
+    options = SortOptions(arguments[2:], may_store=True)
+    return options.by is not None or any(b"*" in pattern for pattern in options.gets)
+
+
 def _score_probes(arguments: Words) -> list[Words]:
     """Returns reads of a sorted set's lowest and highest score, if the command needs them equal.
 
@@ -203,7 +233,7 @@ def _refusal(arguments: Words, reply: Any) -> str | None:  # noqa: ANN401 - a re
             return _refusal(arguments, reply)
         return (
             f"{arguments[0].decode()} has used a lexicographic range among different scores, where "
-            "the result is undefined; a rewrite (BGREWRITEAOF) removes that command"
+            f"the result is undefined; {REWRITE_REMOVES_IT}"
         )
     check_fatal(reply)
     if isinstance(reply, Exception):
@@ -214,11 +244,14 @@ def _refusal(arguments: Words, reply: Any) -> str | None:  # noqa: ANN401 - a re
 
 
 class Rehearsal:
-    """A dry run with the methods of `AofReplay`. It asks the cluster only for its limits."""
+    """A dry run with the methods of `AofReplay`. It only reads the cluster's limits and level."""
 
     def __init__(self, target: Target, ledger: sqlite3.Connection, foreign: KeySet) -> None:
         self.has_streams = target.has_streams
         self._sizes = Sizes(target)
+        self._trial = Trial(target.level())
+        self.failed_trial: Trial | None = None
+        """The trial, once it has rejected a command."""
         self._losses = _Losses(ledger, "foreseen_losses")
         self._foreign = foreign
 
@@ -229,7 +262,9 @@ class Rehearsal:
             if reason is not None:
                 self._losses.add((record.database, record.key), reason)
 
-    def apply(self, _database: int, change: CommandEffect) -> None:
+    def apply(self, database: int, change: CommandEffect) -> None:
+        if (rejected := _rejected(self._trial, database, change)) is not None:
+            change, self.failed_trial = rejected, self._trial
         refusal = None
         if change.commands:
             name = max((key[1] for key in change.written), key=len, default=b"")

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from quorate.client.core.pipelines.runs import flatten_commands
 from quorate.kv.data.keyspace import DATABASES
+from quorate.kv.errors import RefusedError
 from quorate.migration.deadlines import HeldDeadlines
 from quorate.migration.ledger import KeySet
 from quorate.migration.loader import ImportContext
@@ -113,10 +114,7 @@ class SourceMirror:
         if self._deletes_hidden(database, arguments):
             self.hidden.discard((database, arguments[1]))
             return []
-        written, read = translation.keys_of(database, arguments) or (
-            self._ask_keys(source, database, arguments),
-            [],
-        )
+        written, read = self._keys_of(source, database, arguments)
         for key in written:
             source.check_owned(key)
         if translation.has_deduplication(arguments):
@@ -125,7 +123,9 @@ class SourceMirror:
         if (
             commands is None
             or self._may_differ(written + read)
-            or self._is_ambiguous(database, arguments, source_time_ms)
+            or self._is_ambiguous(
+                database, commands[0] if name == b"HPEXPIREAT" else arguments, source_time_ms
+            )
         ):
             self._mark_stale(written)
             return []
@@ -190,7 +190,17 @@ class SourceMirror:
         for key in keys:
             self.stale.add(key)
 
-    def _ask_keys(self, source: Source, database: int, arguments: Words) -> list[Key]:
+    def _keys_of(
+        self, source: Source, database: int, arguments: Words
+    ) -> tuple[list[Key], list[Key]]:
+        try:
+            if known := translation.keys_of(database, arguments):
+                return known
+        except RefusedError:
+            raise ImportFailedError(
+                f"the source has executed {arguments[0].decode()} with arguments that Quorate does "
+                "not know: import while no application does that"
+            ) from None
         if arguments[0] in translation.SCRIPTS:
             raise ImportFailedError(
                 "the source sends scripts instead of what they write, and a script may write any "
@@ -199,7 +209,7 @@ class SourceMirror:
         keys = source.keys_of(database, arguments)
         if not keys:
             self._omissions.omit(f"the command {quoted(arguments[0])}", "Quorate does not have it")
-        return keys
+        return keys, []
 
     def _change_databases(self, database: int, arguments: Words) -> None:
         name, is_swap = arguments[0], arguments[0] == b"SWAPDB"

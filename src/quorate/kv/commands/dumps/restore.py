@@ -57,11 +57,11 @@ def restore(context: Context, key: bytes, ttl: bytes, kind: bytes, *rest: bytes)
     count = parse_integer(rest[0]) if rest else -1
     if not 0 <= count < len(rest):
         raise _bad_data()
-    replaces, is_absolute = _parse_options(rest[1 + count :])
+    replaces, is_absolute = parse_restore_options(rest[1 + count :])
     database = context.database
     if not replaces and database.size_of(key) is not None:
         raise RefusedError("Target key name already exists.", code="BUSYKEY")
-    deadline_ms = _deadline(context, parse_integer(ttl), is_absolute=is_absolute)
+    deadline_ms = restored_deadline(context, parse_integer(ttl), is_absolute=is_absolute)
     if kind == plain.Defect.FOOTER:
         raise RefusedError("DUMP payload version or checksum are wrong")
     context.spend(_KEY_STEPS)
@@ -77,7 +77,7 @@ def restore(context: Context, key: bytes, ttl: bytes, kind: bytes, *rest: bytes)
     return OK
 
 
-def _parse_options(options: Sequence[bytes]) -> tuple[bool, bool]:
+def parse_restore_options(options: Sequence[bytes]) -> tuple[bool, bool]:
     """Returns whether `REPLACE` and `ABSTTL` are given."""
     given: set[bytes] = set()
     words = iter(options)
@@ -98,7 +98,7 @@ def _parse_options(options: Sequence[bytes]) -> tuple[bool, bool]:
     return b"REPLACE" in given, b"ABSTTL" in given
 
 
-def _deadline(context: Context, ttl_ms: int, *, is_absolute: bool) -> int | None:
+def restored_deadline(context: Context, ttl_ms: int, *, is_absolute: bool) -> int | None:
     if ttl_ms < 0:
         raise RefusedError("Invalid TTL value, must be >= 0")
     if ttl_ms == 0:

@@ -25,13 +25,14 @@ _command = partial(FIELD_EXPIRY.command, level=5, is_raw=True)
 
 FIELDS_SYNTAX: Final = "FIELDS numfields field [field ...]"
 _IF_FIELDS: Final = f"[NX | XX | GT | LT] {FIELDS_SYNTAX}"
+FIELD_CONDITIONS: Final = frozenset([b"NX", b"XX", b"GT", b"LT"])
 LATEST_FIELD_DEADLINE_MS: Final = 2**46 - 1
 _SECOND_MS: Final = 1000
 _READ_STEPS: Final = 8
 _CHANGE_STEPS: Final = 20
 
 _NO_FIELD: Final = -2
-_NO_DEADLINE: Final = -1
+NO_DEADLINE: Final = -1
 _UNCHANGED: Final = 0
 _CHANGED: Final = 1
 _REMOVED: Final = 2
@@ -58,10 +59,10 @@ def pay_for_deadlines(context: Context, fields: Hash, names: tuple[bytes, ...]) 
 
 
 def _deadline(context: Context, fields: Hash, field: bytes) -> int:
-    """Returns when a field expires, or `_NO_DEADLINE`, or `_NO_FIELD`."""
+    """Returns when a field expires, or `NO_DEADLINE`, or `_NO_FIELD`."""
     deadline_ms = fields.deadline(field)
     if deadline_ms is None:
-        return _NO_FIELD if fields.get(field) is None else _NO_DEADLINE
+        return _NO_FIELD if fields.get(field) is None else NO_DEADLINE
     return deadline_ms if deadline_ms > context.keyspace.clock.now_ms else _NO_FIELD
 
 
@@ -113,8 +114,8 @@ def hpexpiretime(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return _times(context, key, arguments, origin_ms(context), 1)
 
 
-def _is_met(condition: bytes, old_ms: int, new_ms: int) -> bool:
-    if old_ms == _NO_DEADLINE:  # later than any time
+def is_met(condition: bytes, old_ms: int, new_ms: int) -> bool:
+    if old_ms == NO_DEADLINE:  # later than any time
         return condition not in {b"XX", b"GT"}
     if condition == b"GT":
         return new_ms > old_ms
@@ -151,7 +152,7 @@ def _expire(
     fields = context.collection(key, Hash)
     deadline_ms = parse_deadline(context, command, arguments[1], start_ms, unit_ms)
     condition = arguments[2].upper()
-    rest = arguments[3:] if condition in {b"NX", b"XX", b"GT", b"LT"} else arguments[2:]
+    rest = arguments[3:] if condition in FIELD_CONDITIONS else arguments[2:]
     names = parse_fields(rest, "Parameter `numFields` should be greater than 0")
     pay_for_deadlines(context, fields, names)
     if deadline_ms > context.time_ms:
@@ -162,7 +163,7 @@ def _expire(
     has_changed = False
     for name in each_name(names):
         old_ms = _deadline(context, fields, name)
-        if old_ms == _NO_FIELD or not _is_met(condition, old_ms, deadline_ms):
+        if old_ms == _NO_FIELD or not is_met(condition, old_ms, deadline_ms):
             results.append(_NO_FIELD if old_ms == _NO_FIELD else _UNCHANGED)
             continue
         if not has_changed:

@@ -43,7 +43,7 @@ _GREATEST_NUMFIELDS: Final = 2**31 - 1
 _LONGEST_OPTION: Final = 8
 
 
-class _Call:
+class FieldCall:
     """The parsed arguments of `HGETEX` or `HSETEX` after the key. Options may follow the fields.
 
     Attributes:
@@ -160,7 +160,7 @@ def hgetdel(context: Context, key: bytes, *arguments: bytes) -> Reply:
 )
 def hgetex(context: Context, key: bytes, *arguments: bytes) -> Reply:
     fields = context.collection(key, Hash)
-    call = _Call(context, arguments, sets=False)
+    call = FieldCall(context, arguments, sets=False)
     names, deadline_ms = call.items, call.deadline_ms
     if deadline_ms is not None and deadline_ms <= context.time_ms:
         return _take(context, key, fields, names)
@@ -184,7 +184,7 @@ def hgetex(context: Context, key: bytes, *arguments: bytes) -> Reply:
     return values
 
 
-def _may_set(context: Context, key: bytes, fields: Hash, call: _Call) -> bool:
+def _may_set(context: Context, key: bytes, fields: Hash, call: FieldCall) -> bool:
     if call.key_condition and (context.database.size_of(key) is None) == (
         call.key_condition == b"XX"
     ):
@@ -196,7 +196,7 @@ def _may_set(context: Context, key: bytes, fields: Hash, call: _Call) -> bool:
     return not any((fields.value_at(name, now_ms) is None) == must_exist for name in names)
 
 
-def _set_pairs(context: Context, key: bytes, fields: Hash, call: _Call) -> None:
+def _set_pairs(context: Context, key: bytes, fields: Hash, call: FieldCall) -> None:
     for part in string_parts(call.items):
         for position in range(0, len(part), 2):
             name = part[position]
@@ -216,7 +216,7 @@ def _set_pairs(context: Context, key: bytes, fields: Hash, call: _Call) -> None:
     "was set.",
 )
 def hsetex(context: Context, key: bytes, *arguments: bytes) -> Reply:
-    call = _Call(context, arguments, sets=True)
+    call = FieldCall(context, arguments, sets=True)
     pairs, names, deadline_ms = call.items, call.items[::2], call.deadline_ms
     length = checked_length(context, pairs)
     fields = context.collection(key, Hash)

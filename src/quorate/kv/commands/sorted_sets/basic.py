@@ -54,7 +54,7 @@ _OPTIONS: Final = {b"NX": _NX, b"XX": _XX, b"GT": _GT, b"LT": _LT, b"CH": _CH, b
 def _incremented_key(arguments: list[bytes]) -> UsedKeys:
     """`INCR` returns the score."""
     for word in arguments[2:-2]:
-        option = _option_of(word)
+        option = zadd_option(word)
         if option in {0, _INCR}:
             return [(arguments[1], READ)] if option else []
         pause_point()
@@ -101,7 +101,7 @@ def _parse_additions(
     """Returns options, scores and members."""
     context.spend_always(len(arguments) // 2 * _CHANGE_STEPS)
     options = first = 0
-    while first < len(arguments) and (option := _option_of(arguments[first])):
+    while first < len(arguments) and (option := zadd_option(arguments[first])):
         options |= option
         first += 1
         if first > PART_ITEMS:
@@ -127,7 +127,7 @@ def _parse_additions(
     return options, scores, members
 
 
-def _option_of(word: bytes) -> int:
+def zadd_option(word: bytes) -> int:
     """Returns the bit for a `ZADD` option, or 0. Numbers, the common case, skip the lookup."""
     return _OPTIONS.get(as_keyword(word), 0) if word and word[0] > ord("9") else 0
 

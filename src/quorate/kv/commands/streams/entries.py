@@ -35,7 +35,7 @@ _DELETE_STEPS: Final = 30
 _DELETED_PER_PAUSE: Final = 128
 
 
-class _WriteOptions:
+class WriteOptions:
     """The options of `XADD` and `XTRIM`.
 
     Attributes:
@@ -139,7 +139,7 @@ def _choose_id(context: Context, last_id: bytes, given: bytes, *, is_partial: bo
     is_push=True,
 )
 def xadd(context: Context, key: bytes, *arguments: bytes) -> Reply:
-    options = _WriteOptions(arguments, is_addition=True)
+    options = WriteOptions(arguments, is_addition=True)
     given, is_partial = b"", False
     if options.end < len(arguments) and arguments[options.end] != b"*":
         given, is_partial = _parse_new_id(arguments[options.end])
@@ -190,7 +190,7 @@ def _add(
     "whole blocks of up to 100 entries are removed. Returns the number of entries removed.",
 )
 def xtrim(context: Context, key: bytes, *arguments: bytes) -> Reply:
-    options = _WriteOptions(arguments, is_addition=False)
+    options = WriteOptions(arguments, is_addition=False)
     options.apply_limit(needs_trimming=True)
     trimming = options.trimming
     assert trimming is not None

@@ -24,7 +24,7 @@ from quorate.kv.definitions.access import READ, WRITE, UsedKeys
 from quorate.kv.definitions.context import Context
 from quorate.kv.definitions.definition import Family
 from quorate.kv.definitions.parsing import parse_at_least
-from quorate.kv.definitions.syntax import Syntax
+from quorate.kv.definitions.syntax import Options, Syntax
 from quorate.kv.errors import RefusedError
 from quorate.protocol.replies import Reply
 from quorate.slices import in_parts
@@ -91,6 +91,12 @@ def _count_pairs(numkeys: bytes, following: int) -> int:
     return count
 
 
+def parse_msetex(numkeys: bytes, arguments: tuple[bytes, ...]) -> tuple[tuple[bytes, ...], Options]:
+    """Returns the keys, each followed by its value, and the options."""
+    end = 2 * _count_pairs(numkeys, len(arguments))
+    return arguments[:end], _OPTIONS_ALONE.parse([b"MSETEX", *arguments[end:]])[1]
+
+
 def _keys_of_msetex(arguments: list[bytes]) -> UsedKeys:
     try:
         end = 2 + 2 * _count_pairs(arguments[1], len(arguments) - 2)
@@ -108,9 +114,8 @@ def _keys_of_msetex(arguments: list[bytes]) -> UsedKeys:
     keys=_keys_of_msetex,
 )
 def msetex(context: Context, numkeys: bytes, *arguments: bytes) -> Reply:
-    database, count = context.database, _count_pairs(numkeys, len(arguments))
-    end = 2 * count
-    pairs, (_, options) = arguments[:end], _OPTIONS_ALONE.parse([b"MSETEX", *arguments[end:]])
+    pairs, options = parse_msetex(numkeys, arguments)
+    database, count = context.database, len(pairs) // 2
     deadline_ms, keeps = deadline_of(context, options, "msetex"), "KEEPTTL" in options
     context.spend((LOOKUP_STEPS + DEADLINE_STEPS) * count)
     if "NX" in options or "XX" in options:
