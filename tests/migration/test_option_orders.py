@@ -25,7 +25,8 @@ TRIMMING = "MAXLEN 2 | MAXLEN = 3 | MAXLEN ~ 1 | MINID 2 | MINID ~ 9"
 # The parts in brackets are shuffled. Those in square brackets may be left out or repeated.
 TEMPLATES = [
     f"SET $string $v [NX | XX | IFEQ $v | IFNE $v] [GET] [{EXPIRY} | KEEPTTL]",
-    f"MSETEX 2 $string $v $string $v [NX | XX] [{EXPIRY} | KEEPTTL]",
+    # Redis 8.8.0 passes on a repeated `EX` or `PX` of `MSETEX` in a form that it cannot read.
+    f"MSETEX 2 $string $v $string $v [NX | XX] <{EXPIRY} | KEEPTTL | >",
     f"GETEX $string [{EXPIRY} | PERSIST]",
     "DELEX $string [IFEQ $v | IFNE $v]",
     f"EXPIRE $key $s {CONDITION} [XX]",
@@ -109,6 +110,8 @@ def property_test(examples):
                 ["HSETEX", "PXAT", "FIELDS", 1, "f", "v", "PXAT", 1000 * FAR_S],
                 ["HPEXPIREAT", "PXAT", 1000 * FAR_S, "FIELDS", 1, "gt", "NX"],
                 ["MSETEX", 1, "EX", "v", "EXAT", FAR_S, "EXAT", FAR_S + 1],
+                *[["XADD", "MAXLEN", "IDMP", "producer", 1, "MAXLEN", 9, "*", "a", "b"]] * 2,
+                ["XADD", "MAXLEN", "MAXLEN", 1, "IDMP", "producer", 1, "*", "a", "b"],
             ]
         )(test)
         return settings(

@@ -88,7 +88,7 @@ def _on_collection(words: Words, now_ms: int | None) -> list[Words]:
             ms = parse_deadline(_AT_TIME_ZERO, "hpexpireat", deadline, 0, 1)
             return [_with_condition_first(key, b"%d" % ms, rest)]
         case [b"XADD" | b"XTRIM", *_]:
-            return [with_exact_trimming(words)[0]]
+            return on_stream(words)[0]
     return [words]
 
 
@@ -131,19 +131,21 @@ def _with_condition_first(key: bytes, deadline_ms: bytes, rest: Words) -> Words:
     return expire_fields(key, deadline_ms, list(parse_fields(tuple(rest[start:end]))), *conditions)
 
 
-def with_exact_trimming(words: Words) -> tuple[Words, set[bytes]]:
-    """Returns `XADD` or `XTRIM` without the options that replicas ignore, and Redis 8's among them.
+def on_stream(words: Words) -> tuple[list[Words], bool]:
+    """Simplifies `XADD` or `XTRIM`. Also returns whether it has `IDMP` or `IDMPAUTO`.
 
     Redis replicates `~` as exact trimming, but leaves `LIMIT` in the command.
     """
-    rest, ignored = words[2:], set()
+    rest, deduplicates = words[2:], False
     while True:
         options = WriteOptions(tuple(rest), is_addition=True)  # stops at the first other word
         end = options.end
         if end == len(rest) or (option := as_keyword(rest[end])) not in _IGNORED_OF_STREAMS:
             break
-        ignored.add(option)
+        deduplicates |= option != b"KEEPREF"
         del rest[end : end + _IGNORED_OF_STREAMS[option]]
+    if deduplicates and rest[end : end + 1] == [b"*"]:
+        return [], True  # a duplicate, which Redis passes on although it has added no entry
     kept, trimming = words[:2], options.trimming
     if (trimming and trimming.is_approximate) or (end < len(rest) and rest[end].isalpha()):
         raise syntax_error()
@@ -151,7 +153,7 @@ def with_exact_trimming(words: Words) -> tuple[Words, set[bytes]]:
         kept += [b"MINID", format_id(trimming.min_id)]
     elif trimming:
         kept += [b"MAXLEN", b"%d" % trimming.max_length]
-    return kept + rest[end:], ignored
+    return [kept + rest[end:]], deduplicates
 
 
 def deadline_of_restore(words: Words, now_ms: int) -> int | None:

@@ -17,7 +17,7 @@ from quorate.kv.errors import RefusedError
 from quorate.kv.parts import length_of_few
 from quorate.protocol.stream_ids import format_id
 from quorate.rdb.values import ConsumerItem, EntryItem, GroupItem, HistoryItem, StreamItem
-from quorate.transfer.calls import expire_fields, parse, simplified, with_exact_trimming
+from quorate.transfer.calls import expire_fields, on_stream, parse, simplified
 from quorate.transfer.records import (
     HashRecord,
     KeyRecord,
@@ -207,11 +207,11 @@ def translate(words: Words) -> list[Words] | None:
 
 def replayable(commands: list[Words]) -> list[Words] | None:
     """Like `translate`, for commands that are `simplified`."""
-    first = commands[0]
     if sum(map(len, commands)) > MAX_WORDS or sum(map(size_of, commands)) > MAX_BYTES:
         return None
-    if first[0] in _REPEATED:
+    if not commands or commands[0][0] in _REPEATED:
         return commands
+    first = commands[0]
     match first:
         case [b"HPEXPIREAT", _, _, b"FIELDS", *_]:
             return commands
@@ -230,7 +230,7 @@ def replayable(commands: list[Words]) -> list[Words] | None:
 def has_deduplication(words: Words) -> bool:
     """Whether a command is `XADD` with `IDMP` or `IDMPAUTO`, which `translate` removes."""
     try:
-        return words[0] == b"XADD" and bool(with_exact_trimming(words)[1] - {b"KEEPREF"})
+        return words[0] == b"XADD" and on_stream(words)[1]
     except RefusedError:
         return False
 

@@ -120,6 +120,8 @@ class SourceMirror:
         if translation.has_deduplication(arguments):
             self._warn_once(DEDUPLICATION)
         commands = translation.translate(arguments)
+        if commands == []:
+            return []
         if (
             commands is None
             or self._may_differ(written + read)
