@@ -227,6 +227,11 @@ def replayable(commands: list[Words]) -> list[Words] | None:
     return commands if first[0] in ON_STREAMS else None
 
 
+def with_known_name(words: Words) -> Words:
+    """Turns `BITROAROP` into `BITOP`, which differs only in how Redis stores the result."""
+    return [b"BITOP", *words[1:]] if words[0] == b"BITROAROP" else words
+
+
 def has_deduplication(words: Words) -> bool:
     """Whether a command is `XADD` with `IDMP` or `IDMPAUTO`, which `translate` removes."""
     try:

@@ -477,3 +477,17 @@ def test_bitop_with_a_roaring_result_writes_its_destination(target, tmp_path):
     (tmp_path / "data").write_bytes(commands("SET a 1; SET b old; BITROAROP OR b a"))
     assert succeeds(target, tmp_path / "data") == ""
     assert target.must("GET", "b") == b"1"
+
+
+@pytest.mark.parametrize("name", ["LMOVEM", "ZMOVE"])
+def test_skipped_command_with_two_keys_skips_both(target, tmp_path, name):
+    """The destination was imported with its outdated value."""
+    (tmp_path / "data").write_bytes(commands(f"SET a 1; SET b 2; SET c 3; {name} a b c"))
+    assert "'b'" in succeeds(target, tmp_path / "data", "--skip-unsupported")
+    assert list(target.contents()) == [(0, b"c")]
+
+
+def test_command_that_deletes_slots_is_not_skipped(target, tmp_path):
+    (tmp_path / "data").write_bytes(commands("SET a 1; TRIMSLOTS RANGES 1 0 16383"))
+    assert "BGREWRITEAOF" in error_of(run(target, tmp_path / "data", "--skip-unsupported"))
+    assert not target.contents()

@@ -45,6 +45,13 @@ from quorate.transfer.translation import Words
 MAX_UNKNOWN_COMMANDS = 1000
 """At most this many unknown commands are reported by name."""
 _NOT_A_COMMAND = f"Quorate does not have it. Unless it belongs to a module, {REWRITE_REMOVES_IT}"
+_WRITTEN_BY_UNKNOWN = {
+    **dict.fromkeys([b"LMOVEM", b"ZMOVE", b"ZMOVEMEMBER"], slice(1, 3)),
+    **dict.fromkeys([b"HIMPORT", b"PFDEBUG"], slice(2, 3)),
+    b"JSON.MSET": slice(1, None, 3),
+}
+"""The keys of the commands that Quorate lacks, if they write more than their first argument."""
+_ON_SLOTS = frozenset(b"SFLUSH TRIMSLOTS".split())
 
 
 def import_append_only(located: Path, context: ImportContext) -> dict[bytes, bytes]:
@@ -212,12 +219,12 @@ class _AofPass:
                 "the append-only file contains scripts instead of what they write, and a script "
                 "may write any key: let Redis rewrite the file with BGREWRITEAOF"
             )
+        if name in _ON_SLOTS:
+            raise ImportFailedError(f"Quorate cannot replay {name.decode()}; {REWRITE_REMOVES_IT}")
         if translation.has_deduplication(arguments):
             self.auxiliary[rdb.DEDUPLICATION] = b""
         if name == b"BLESS":
             self.auxiliary[rdb.NO_EVICTION] = b""
-        elif name == b"BITROAROP":  # differs only in how Redis stores the result
-            self._change_keys(database, [b"BITOP", *arguments[1:]])
         elif name == b"FUNCTION":
             self.libraries.execute(arguments)
         elif name == b"SWAPDB":
@@ -226,7 +233,7 @@ class _AofPass:
             parse(arguments)
             self._writer.clear(None if name == b"FLUSHALL" else [database])
         else:
-            self._change_keys(database, arguments)
+            self._change_keys(database, translation.with_known_name(arguments))
 
     def _change_keys(self, database: int, arguments: Words) -> None:
         try:
@@ -235,7 +242,7 @@ class _AofPass:
         except UnknownCommandError:
             if len(self.unknown_commands) < MAX_UNKNOWN_COMMANDS:
                 self.unknown_commands[arguments[0]] = None
-            # Nearly every command has its key as the first argument.
-            keys = [(database, name) for name in arguments[1:2]]
+            positions = _WRITTEN_BY_UNKNOWN.get(arguments[0], slice(1, 2))
+            keys = [(database, name) for name in arguments[positions]]
             reason = f"Quorate does not have the command {quoted(arguments[0])}"
             self._writer.apply(database, CommandEffect([], keys, [], reason))

@@ -106,8 +106,7 @@ class SourceMirror:
         if name == b"FUNCTION":
             self.are_libraries_stale = True
             return []
-        if name == b"BITROAROP":  # differs only in how Redis stores the result
-            arguments = [b"BITOP", *arguments[1:]]
+        arguments = translation.with_known_name(arguments)
         if name == b"BLESS":
             self._warn_once(NO_EVICTION)
             return []
