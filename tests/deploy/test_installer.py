@@ -44,6 +44,7 @@ class Machine:
         self.proxy_port = proxy
         self.socket_unit = root / "etc/systemd/system/quorate-proxy.socket"
         self.member = Member(NodeId(1), f"127.0.0.1:{peer}", f"127.0.0.1:{client}")
+        self.servers = self.member.client_address
         for path in (DEPLOY / "systemd").glob("*"):
             if path.is_file():
                 text = re.sub(
@@ -107,7 +108,7 @@ class Machine:
         return {path: path.read_bytes() for path in files}, self.link.readlink()
 
     def install(self, role, *arguments):
-        variables = {"MACHINE": str(self.root), "QUORATE_SERVERS": self.member.client_address}
+        variables = {"MACHINE": str(self.root), "QUORATE_SERVERS": self.servers}
         return subprocess.run(
             ["./install", role, "localhost", *arguments],
             cwd=self.checkout,
@@ -154,6 +155,14 @@ def test_a_proxy_is_checked_with_the_drop_ins_of_its_machine(machine):
     drop_in = machine.root / "etc/systemd/system/quorate-proxy.service.d/override.conf"
     machine.write(drop_in, "[Service]\r\nEnvironment=QUORATE_PROXY_TIMEOUT=soon\r\n")
     assert "QUORATE_PROXY_TIMEOUT" in machine.reject("proxy")
+
+
+@pytest.mark.parametrize("role", ["proxy", "backup"])
+def test_a_password_in_the_servers_is_not_copied_into_a_unit(machine, role):
+    machine.servers = f"rediss://default:hunter2@{machine.servers}"
+    output = machine.reject(role)
+    assert "remove the login" in output
+    assert "hunter2" not in output
 
 
 def test_the_socket_unit_follows_the_addresses_of_the_proxy(machine):

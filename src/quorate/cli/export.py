@@ -32,7 +32,7 @@ from quorate.cli.backups.sources import (
     warn_of_future_date,
 )
 from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.common.output_file import OutputFile, interrupted_by_signals
+from quorate.cli.common.output_file import OutputFile, hide_from_other_users, interrupted_by_signals
 from quorate.cli.common.parameters import Seconds, WholeNumber, is_typed
 from quorate.cli.common.terminal import ProgressLine, print_warning
 from quorate.client.connection.access import Access
@@ -394,6 +394,7 @@ def _open_output(
         OSError: a stream cannot be written.
     """
     if path is None:
+        hide_from_other_users(sys.stdout.buffer)
         yield partial(_write, partial(_send, sys.stdout.buffer), is_compressed=False)
         return
     is_compressed = path.suffix.lower() == ".gz"

@@ -1,10 +1,8 @@
 """`quorate backup`: saves one consistent state of a running cluster in a file."""
 
 import contextlib
-import os
 import re
 import shutil
-import stat
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
@@ -23,7 +21,7 @@ from quorate.cli.backups.buckets import (
 )
 from quorate.cli.backups.download import SavedBackup, download_backup
 from quorate.cli.common.cluster_options import cluster_options
-from quorate.cli.common.output_file import interrupted_by_signals
+from quorate.cli.common.output_file import hide_from_other_users, interrupted_by_signals
 from quorate.cli.common.parameters import Seconds
 from quorate.cli.common.terminal import format_bytes
 from quorate.client.connection.access import Access
@@ -145,21 +143,13 @@ def _send(download: Download, name: str) -> tuple[str, SavedBackup]:
         stream: BinaryIO = sys.stdout.buffer
         if name in _STANDARD_OUTPUT:
             name = "standard output"
-            _hide_from_other_users(stream)
+            hide_from_other_users(stream)
         else:  # opened first, so that the pipe's reader gets EOF if the backup fails
             stream = stack.enter_context(Path(name).open("wb"))
         saved, file = stack.enter_context(_temporary_backup(download))
         shutil.copyfileobj(file, stream)
         stream.flush()
     return click.format_filename(name), saved
-
-
-def _hide_from_other_users(stream: BinaryIO) -> None:
-    """Protects the password hashes in a file that the shell has created with its usual umask."""
-    with contextlib.suppress(OSError):  # the file may belong to another user
-        mode = os.fstat(stream.fileno()).st_mode
-        if stat.S_ISREG(mode):
-            os.fchmod(stream.fileno(), stat.S_IMODE(mode) & ~stat.S_IRWXO)
 
 
 def _save_in_bucket(

@@ -9,11 +9,13 @@ import contextlib
 import errno
 import os
 import signal
+import stat
 import tempfile
 from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
 from types import FrameType
+from typing import BinaryIO
 
 from quorate.admin.errors import CommandFailure, ExitStatus
 from quorate.runtime.files.local_file import LocalFile
@@ -113,6 +115,14 @@ class OutputFile:
             yield
         except OSError as error:
             raise CommandFailure(f"cannot write {self._given}: {explained(error)}") from error
+
+
+def hide_from_other_users(stream: BinaryIO) -> None:
+    """Protects the data in a file that the shell has created with its usual umask."""
+    with contextlib.suppress(OSError):  # the file may belong to another user
+        mode = os.fstat(stream.fileno()).st_mode
+        if stat.S_ISREG(mode):
+            os.fchmod(stream.fileno(), stat.S_IMODE(mode) & ~stat.S_IRWXO)
 
 
 @contextlib.contextmanager

@@ -183,7 +183,7 @@ class LocalCluster:
         try:
             ensure_directory(path.parent)
             with contextlib.suppress(FileExistsError):
-                os.close(create_file(path, os.O_WRONLY, 0o666))
+                os.close(create_file(path, os.O_WRONLY))
             with path.open("ab") as log:
                 self._processes[node] = subprocess.Popen(  # noqa: S603 - our own program
                     self._command(node, join=join),

@@ -183,7 +183,7 @@ class ClusterFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         try:
             ensure_directory(directory)
             temporary.unlink(missing_ok=True)
-            with os.fdopen(create_file(temporary, os.O_WRONLY, 0o666), "wb") as file:
+            with os.fdopen(create_file(temporary, os.O_WRONLY), "wb") as file:
                 file.write(msgspec.json.format(msgspec.json.encode(self)) + b"\n")
                 file.flush()
                 os.fsync(file.fileno())
