@@ -302,6 +302,41 @@ def test_login_keeps_a_database_that_the_new_user_may_not_select(url, key):
         assert client.get(key) == b"in 9"
 
 
+@pytest.mark.parametrize(
+    "commands",
+    [
+        "SELECT 3; INCR {}",
+        "SELECT 99; MULTI; INCR {}; EXEC",
+        "WATCH {0}; MULTI; INCR {0}; EXEC",
+    ],
+)
+async def test_rejected_command_fails_those_that_rely_on_it_but_not_the_pool(
+    url, make, key, commands
+):
+    await done(make(url).execute_command("ACL SETUSER few on >p ~* +@read +@write"))
+    client = make(url, username="few", password="p", max_connections=1)
+    pipe = client.pipeline(transaction=False)
+    for command in commands.format(key).split("; "):
+        pipe.pipeline_execute_command(*command.split())
+    assert isinstance((await done(pipe.execute(raise_on_error=False)))[-1], redis.ResponseError)
+    assert await done(client.pipeline().incr(key).execute()) == [1]
+    assert await done(client.blpop([f"{key}:list"], 0.01)) is None
+
+
+async def test_denied_watch_fails_only_its_own_transaction(url, make, key):
+    await done(make(url).execute_command("ACL SETUSER few on >p ~* +@read +@write"))
+    client = make(url, username="few", password="p", max_connections=1)
+    pipe = client.pipeline()
+    with pytest.raises(redis.exceptions.NoPermissionError):
+        await done(pipe.watch(key))
+    with pytest.raises(redis.exceptions.ExecAbortError):
+        await done(pipe.incr(key).execute())
+    with pytest.raises(redis.exceptions.NoPermissionError):
+        await done(pipe.watch(key))
+    await done(pipe.reset())
+    assert await done(client.pipeline().incr(key).execute()) == [1]
+
+
 def test_error_of_a_script_is_no_failure_of_the_link(url, key):
     """With this parser, the batch was sent again until its outcome was reported as unknown."""
     with quorate.Redis.from_url(url, parser_class=_RESP2Parser, protocol=2) as client:

@@ -71,7 +71,8 @@ def test_handshake_after_a_failed_login_is_checked_for_the_old_user(rig):
     """The link for the outdated password is still logged in, and accepts `SELECT`."""
     assert rig.connect().call("AUTH u p; SELECT 1") == [b"OK", b"OK"]
     rig.client.call("ACL SETUSER u <p >q; ACL SETUSER default -select")
-    assert rig.connect().call("AUTH u p; SELECT 1; GET a") == ["WRONGPASS", "NOPERM", b"0"]
+    replies = rig.connect().call("AUTH u p; SELECT 1; SELECT 0; GET a")
+    assert replies == ["WRONGPASS", "NOPERM", "NOPERM", b"0"]
 
 
 def test_reads_in_a_failed_batch_are_not_called_unknown(rig):

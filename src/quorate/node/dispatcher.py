@@ -100,6 +100,7 @@ class Dispatcher(NodePart):
                 connection.unread.appendleft(arguments)
                 continue
             except RefusedError as error:
+                connection.state.note_rejection(arguments, error)
                 connection.answer_error(
                     encode_error(error.code, error.text),
                     self._name_of(arguments),

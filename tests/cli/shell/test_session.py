@@ -169,3 +169,25 @@ def test_no_server():
     session = ShellSession([f"{LOOPBACK}:{port}" for port in free_ports(2)])
     with pytest.raises(NoServerError, match=r"refused.*refused"):
         session.execute([b"GET", b"k"])
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize(
+    ("before", "after", "written_to"),
+    [
+        ("SELECT 99", "INCR n", []),
+        ("SELECT 99; SELECT 2", "INCR n", [2]),
+        ("MULTI; SELECT 2; DISCARD", "INCR n", [0]),
+        ("MULTI; SELECT 2; EXEC", "INCR n", [2]),
+        ("SELECT 99; WATCH n; SELECT 0", "MULTI; INCR n; EXEC", []),
+    ],
+)
+def test_new_connection_keeps_the_effect_of_rejected_commands(cluster, before, after, written_to):
+    def run(commands):
+        return [session.execute(each.encode().split()) for each in commands.split("; ")]
+
+    with contextlib.closing(ShellSession(cluster.servers)) as session:
+        run(f"FLUSHALL; {before}")
+        session.close()
+        run(after)
+        assert [n for n in (0, 2) if run(f"SELECT {n}; EXISTS n")[1]] == written_to

@@ -20,6 +20,7 @@ from quorate.client.core.engine.search import LOGIN_DELAY_US
 from quorate.client.core.errors import AuthenticationError, TlsError, access_error_of
 from quorate.client.core.outages import advice_on
 from quorate.protocol.addresses import parse_address
+from quorate.protocol.integers import matches_integer
 from quorate.protocol.replies import ErrorReply, SimpleString
 from quorate.runtime.net.connecting import connect_blocking
 from quorate.runtime.tls.failures import tls_problem
@@ -147,6 +148,8 @@ class ShellSession:
         self._repeatable = _ABOUT_THE_CONNECTION
         self._has_watched = False
         self._must_discard = False
+        self._has_database = True
+        self._queued_database: int | None = None
         self.server = ""
         """The address of the node in use; empty if none can be reached."""
         self.database = 0
@@ -267,6 +270,8 @@ class ShellSession:
             self._repeatable = _ABOUT_THE_CONNECTION.union(_names_of_reads(descriptions))
         if self.database:
             connection.require(b"SELECT", b"%d" % self.database)
+        if not self._has_database:
+            connection.call(b"SELECT", b"-1")  # fails, and so leaves none selected here too
         if self.is_in_transaction:
             connection.require(b"MULTI")
         return connection
@@ -286,10 +291,18 @@ class ShellSession:
     def _track_state(self, name: bytes, words: Sequence[bytes], reply: ShellReply) -> None:
         """Records how a command has changed the connection's state."""
         if isinstance(reply, ErrorReply) and reply.code != "EXECABORT":
+            if len(words) > 1 and not self.is_in_transaction:
+                self._has_watched |= name == b"WATCH" and reply.code != "NOAUTH"
+                if name == b"SELECT" and matches_integer(words[1]):
+                    self._has_database = int(words[1]) == self.database
             return
+        if name == b"EXEC" and isinstance(reply, list) and self._queued_database is not None:
+            self.database, self._has_database = self._queued_database, True
         match name:
+            case b"SELECT" if self.is_in_transaction:
+                self._queued_database = int(words[1])
             case b"SELECT":
-                self.database = int(words[1])
+                self.database, self._has_database = int(words[1]), True
             case b"MULTI":
                 self.is_in_transaction = True
             case b"WATCH":
@@ -300,11 +313,12 @@ class ShellSession:
                 self._end_transaction()
             case b"RESET":
                 self._end_transaction()
-                self.database = 0
+                self.database, self._has_database = 0, True
                 self.access = Access(tls=self.access.tls)
 
     def _end_transaction(self) -> None:
         self.is_in_transaction = self._has_watched = self._must_discard = False
+        self._queued_database = None
 
 
 def _unreachable(failures: dict[str, str]) -> str:

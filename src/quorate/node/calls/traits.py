@@ -36,8 +36,6 @@ class Trait(Enum):
     """The command is rejected between `MULTI` and `EXEC`."""
     COMMITS = auto()
     """The command executes the open transaction. Rejecting it discards the transaction."""
-    WATCHES = auto()
-    """The command guards the next transaction. Rejecting it also fails that transaction."""
     SELECTS = auto()
     """In a transaction, the command's argument selects the database for later commands."""
 

@@ -45,17 +45,12 @@ def echo(_: NodeContext, message: bytes) -> Reply:
 
 @CONNECTION.command("SELECT index", "fast", "Chooses a database.", Trait.SELECTS)
 def select(context: NodeContext, index: bytes) -> Reply:
-    """Selects a database.
-
-    An unknown index leaves no database selected, because the commands that follow are not meant for
-    the previous one.
-    """
+    """Selects a database. After an error, `ConnectionState.note_rejection` leaves none selected."""
     if not matches_integer(index):
         raise RefusedError("value is not an integer or out of range")
-    exists = 0 <= int(index) < databases_at(context.level)
-    context.state.database = int(index) if exists else None
-    if not exists:
+    if not 0 <= int(index) < databases_at(context.level):
         raise RefusedError("DB index is out of range")
+    context.state.database = int(index)
     return OK
 
 

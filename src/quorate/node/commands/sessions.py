@@ -359,6 +359,11 @@ def _check_exec(user: User, arguments: Arguments, parser: Parser) -> None:
     watched, begin = _watched_in(parser, arguments, 0)
     calls = [(0, call) for call in _transacted_calls(parser, arguments, begin, None, [])]
     transactions.check(watched, calls, user.permissions, parser.feeds)
+    if arguments[1] == _ACROSS_DATABASES:
+        for _, call in calls:
+            if call[0] == b"SELECT":
+                user.check(parser.find(call), call, parser.feeds)
+                pause_point()
 
 
 @STATELESS_TRANSACTIONS.command(

@@ -95,7 +95,6 @@ def discard(context: NodeContext) -> Reply:
     "Aborts the next EXEC if any of these keys changes.",
     Trait.NOT_QUEUED,
     Trait.ON_DATA,
-    Trait.WATCHES,
     keys="-",
     is_raw=True,
 )
@@ -107,11 +106,7 @@ def watch(context: NodeContext) -> CommandResult:
     if context.level < Since.TRANSACTIONS:
         raise RefusedError(f"{NOT_SUPPORTED}, nor is WATCH")
     context.size += transactions.size
-    try:
-        check_watched(context.parser, context.size + WATCHED_BYTES * (len(arguments) - 1))
-    except RefusedError:
-        transactions.has_lost_watch = True
-        raise
+    check_watched(context.parser, context.size + WATCHED_BYTES * (len(arguments) - 1))
     # The next `EXEC` needs the result of this read.
     return Barrier(transactions.watch(context.parser.database(state), arguments, state.user))
 
@@ -133,7 +128,7 @@ class _LocalPart:
         self._database_before = state.database
         self._database_after = queue.database_or(state.database)
         if self._database_after != self._database_before:
-            state.database = None  # remains None after a timeout: either database could be wrong
+            state.deselect()  # this remains after a timeout: either database could be wrong
 
     def finish(self, slot: ReplySlot, now: int) -> None:
         """Executes the local commands if the log has executed the others; completes the reply."""

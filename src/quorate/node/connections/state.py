@@ -4,15 +4,17 @@ This state lasts until `RESET` or until the connection closes.
 
 Applications pipeline commands and read the replies later. If a command that would change this state
 is rejected, the commands behind it must not run in the wrong context: in database 0 instead of the
-requested one, or one by one instead of as a transaction. So they are rejected too, until the client
-selects a valid database or ends the transaction.
+requested one, or in a transaction without its `WATCH`. So they are rejected too, until the client
+selects a valid database or ends the transaction. The `Authorizer` never denies `MULTI` itself.
 """
 
 from typing import NamedTuple
 
 from quorate.kv.acl.users import ANONYMOUS, DEFAULT_ID, DEFAULT_NAME
+from quorate.kv.errors import RefusedError
 from quorate.node.connections.long_requests import ParseTask
 from quorate.node.connections.transactions import TransactionState
+from quorate.protocol.integers import matches_integer
 from quorate.wire.resp_reply import RespVersion
 
 ALL_REQUESTS = -1
@@ -65,7 +67,10 @@ class ConnectionState:
         """How many requests get no reply, starting with the current one."""
         self.transactions = TransactionState()
         self.database: int | None = 0
-        """The number of the selected database; None after selecting one that does not exist."""
+        """The number of the selected database; None after a rejected `SELECT`."""
+        self._last_database = 0
+        self.select_error = ""
+        """Why `database` is None, if it is because the client may not select a database."""
         self.login: Login | None = None
         self.user: str = ANONYMOUS
         """The user id that requests carry; `ANONYMOUS` until a login is confirmed."""
@@ -83,6 +88,25 @@ class ConnectionState:
         """The task that parses the current request, if the request is long."""
         self.sync_goal: SyncGoal | None = None
         """The goal of the last `WAITAOF` that had to wait."""
+
+    def deselect(self, select_error: str = "") -> None:
+        """Rejects commands on keys until the next `SELECT`, since the database may be wrong."""
+        if self.database is not None:
+            self._last_database = self.database
+        self.database, self.select_error = None, select_error
+
+    def note_rejection(self, arguments: list[bytes], error: RefusedError) -> None:
+        """Fails the later commands that rely on a rejected one, whatever the reason was."""
+        name, transactions = arguments[0].upper(), self.transactions
+        if transactions.queue is not None:
+            if name in {b"DISCARD", b"EXEC"}:
+                transactions.abort()
+        elif name == b"SELECT" and len(arguments) > 1 and matches_integer(arguments[1]):
+            self.deselect("" if error.code == "ERR" else str(error))
+            if int(arguments[1]) == self._last_database:  # needs no permission
+                self.database = self._last_database
+        elif name == b"WATCH" and len(arguments) > 1 and error.code != "NOAUTH":
+            transactions.has_lost_watch = True  # after `NOAUTH`, clients log in and watch again
 
     def log_in(self, login: Login) -> None:
         """Sets a login that is not confirmed yet."""

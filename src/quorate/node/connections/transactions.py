@@ -94,7 +94,7 @@ class TransactionState:
         self.size = 0
         """Memory of the queue and the watched keys while the transaction is executed."""
         self.has_lost_watch = False
-        """Whether a `WATCH` had no answer, so that `EXEC` must not execute anything."""
+        """Whether a `WATCH` was rejected or had no answer, so `EXEC` must not execute anything."""
 
     @property
     def length(self) -> int:
@@ -173,8 +173,6 @@ class TransactionState:
             return RefusedError(f"Transaction discarded because of: {reason}", code="EXECABORT")
         if self.queue is not None:
             self.abort()
-        elif Trait.WATCHES in command.traits and error.code != "NOAUTH":
-            self.has_lost_watch = True
         return error
 
     def end(self) -> None:

@@ -181,7 +181,9 @@ class Parser:
         is_plain = len(arguments) == command.syntax.plain_length
         if not is_plain:
             command.syntax.check_length(arguments)
-        database = self.database(state)
+        database = state.database
+        if database is None:
+            database = 0 if command.channel_right else self.database(state)  # channels are global
         is_cheap = command.is_cheap
         if not is_plain:
             if self.level < Since.LOGGED_COMMANDS and is_set_with_options(arguments):
@@ -243,6 +245,8 @@ class Parser:
         """Returns a connection's database, or rejects the command if none is selected."""
         if state.database is not None:
             return state.database
+        if state.select_error:
+            raise RefusedError(f"no database is selected, since SELECT got {state.select_error}")
         databases = databases_at(self.level)
         there = "is only database 0" if databases == 1 else f"are databases 0 to {databases - 1}"
         raise RefusedError(

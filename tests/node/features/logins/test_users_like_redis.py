@@ -59,7 +59,7 @@ def test_each_command_of_a_category_is_refused(both, admin, shared, category):
     admin("ACL", "SETUSER", "u", "reset", "on", "nopass", "~*", "+@all", f"-@{category}")
     with both() as user:
         user("AUTH", "u", "any")
-        for name in sorted(ours):
+        for name in sorted(ours - {"multi"}):  # `EXEC` reports that denial
             if b"no_auth" not in shared[name][2]:
                 words = next(calls_of(admin.redis, name))
                 words += ["1"] * (abs(shared[name][1]) - len(words))

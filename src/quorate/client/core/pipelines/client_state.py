@@ -5,6 +5,10 @@ the client keeps them, so that they survive a failover to another node.
 
 `WATCH` fetches a log index for each key, which is valid on every node. The commands after `MULTI`
 are queued here, and `EXEC` sends everything as one `QUORATE.EXEC` in a session.
+
+As on a node, a rejected `SELECT` or `WATCH` fails the commands that rely on it. But a pool gives
+the connection to others, who know nothing of the error. So a rejected `SELECT` affects only the
+rest of its call, and a rejected `WATCH` is forgotten when the connection changes hands.
 """
 
 from typing import Any
@@ -52,6 +56,8 @@ _LOCAL_IN_TRANSACTIONS = frozenset(
     b"CLIENT CLUSTER COMMAND CONFIG INFO LASTSAVE LATENCY ROLE SLOWLOG TIME WAIT WAITAOF".split()
 )
 """Inside `MULTI`, these commands are executed after the transaction, as a node would do."""
+_NO_DATABASE = ErrorReply("ERR", "no database is selected: a SELECT in this pipeline was rejected")
+_LOST_WATCH = ErrorReply("EXECABORT", "Transaction discarded because WATCH has failed")
 
 
 class ClientState:
@@ -73,6 +79,9 @@ class ClientState:
         self._queue: list[Words] | None = None
         self._watched: dict[bytes, Words] = {}
         self._watched_in: int | None = None  # the cluster's generation at the first watched key
+        self.unwatched: set[bytes] = set()
+        """The keys whose `WATCH` has failed. `EXEC` executes nothing while there are any."""
+        self._has_database = True
 
     def call(self, commands: list[Words], now: int) -> RequestPlan[list[Any]]:
         """Executes commands in order, each once; returns their replies, including errors.
@@ -82,6 +91,7 @@ class ClientState:
             OutcomeUnknownError: the first N commands are each executed once, and N is unknown.
         """
         self.sender.begin(now)
+        self._has_database = True
         return self._call(commands)
 
     def _call(self, commands: list[Words]) -> RequestPlan[list[Any]]:
@@ -93,6 +103,8 @@ class ClientState:
                     replies.append((yield from self._in_transaction(arguments, self._queue)))
                 elif (handling := handling_of(arguments)) is _ALONE:
                     replies.append((yield from self._alone(arguments)))
+                elif not self._has_database:
+                    replies.append(_NO_DATABASE)
                 elif handling is _BLOCKING and (command := blocking_command(arguments)):
                     replies.append((yield from self._blocking.execute(command)))
                 else:
@@ -129,18 +141,30 @@ class ClientState:
             case "watch" if len(arguments) > 1:
                 return (yield from self._watch(arguments[1:]))
             case "unwatch" if len(arguments) == 1:
-                self._watched = {}
+                self._watched, self.unwatched = {}, set()
                 return b"OK"
             case "reset" if len(arguments) == 1:
-                self._queue, self._watched, self.sender.profile = None, {}, self._first_profile
+                self._end_transaction()
+                self.sender.profile, self._has_database = self._first_profile, True
                 return b"RESET"
-            case "select" if self._watched:
-                return _refusal("SELECT after WATCH is not supported: use another client")
+            case "select":
+                reply = yield from self._on_node(name, arguments)
+                current = [arguments[0], b"%d" % self.sender.profile.database]
+                self._has_database = arguments == current or not is_error(value_of(reply))
+                if not self._has_database:  # the node has deselected the private link's database
+                    yield from self._on_node(name, current)
+                return reply
             case _:
                 return (yield from self._on_node(name, arguments))
 
+    def _end_transaction(self) -> None:
+        self._queue, self._watched = None, {}
+        self.unwatched.clear()
+
     def _on_node(self, name: str, arguments: Words) -> RequestPlan[Any]:
         match name:
+            case "select" if self._watched:
+                return _refusal("SELECT after WATCH is not supported: use another client")
             case "hello" if len(arguments) > 1:
                 return _refusal("HELLO takes no arguments here: use the options of the client")
             case "client|reply":
@@ -188,9 +212,13 @@ class ClientState:
         return None
 
     def _watch(self, keys: Words) -> RequestPlan[Any]:
+        self.unwatched.update(keys)
+        if not self._has_database:
+            return _NO_DATABASE
         (reply,) = yield from self.sender.read([[b"QUORATE.WATCH", *keys]])
         if is_error(found := value_of(reply)):
             return reply
+        self.unwatched.difference_update(keys)
         if not self._watched:
             self._watched_in = self.sender.generation
         for key, (index, exists) in zip(keys, found, strict=True):
@@ -202,7 +230,7 @@ class ClientState:
             case b"EXEC":
                 return (yield from self._execute(queue))
             case b"DISCARD":
-                self._queue, self._watched = None, {}
+                self._end_transaction()
                 return b"OK"
             case b"RESET":
                 return (yield from self._alone(arguments))
@@ -215,10 +243,13 @@ class ClientState:
                 return b"QUEUED"
 
     def _execute(self, queue: list[Words]) -> RequestPlan[Any]:
+        if self.unwatched or not self._has_database:
+            self._end_transaction()
+            return _LOST_WATCH if self._has_database else _NO_DATABASE
         request = [b"QUORATE.EXEC", b"%d" % len(self._watched)]
         request += [word for watched in self._watched.values() for word in watched]
         watched_in = self._watched_in if self._watched else None
-        self._queue, self._watched = None, {}
+        self._end_transaction()
         local = {
             n: each for n, each in enumerate(queue) if each[0].upper() in _LOCAL_IN_TRANSACTIONS
         }

@@ -301,7 +301,15 @@ class Authorizer(NodePart):
             if user.id not in users.unrestricted or (
                 command.channel_right and user.id in users.limited_in_channels
             ):
-                self.check_user(user, command, arguments)
+                # Behind a denied `MULTI`, commands would run one by one, so `EXEC` reports it.
+                # Behind a denied `DISCARD`, they would be queued.
+                is_in_transaction = connection.state.transactions.queue is not None
+                if is_in_transaction and Trait.COMMITS in command.traits:
+                    self.check_user(user, self._parser.table.commands[b"MULTI"], [b"MULTI"])
+                if command.name != "multi" and not (
+                    is_in_transaction and command.name == "discard"
+                ):
+                    self.check_user(user, command, arguments)
         except (NoLoginError, DeniedError) as denial:
             return denial
         return None

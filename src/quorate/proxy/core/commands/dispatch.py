@@ -18,7 +18,6 @@ from quorate.kv.definitions.settings import CLUSTER_SETTINGS
 from quorate.kv.errors import RefusedError
 from quorate.node.features.redis_cluster.commands import DISABLED, REDIS_CLUSTER
 from quorate.protocol import client_libraries
-from quorate.protocol.integers import matches_integer
 from quorate.proxy.core.commands import logins, pool_checks, transactions
 from quorate.proxy.core.commands.asking import admit, ask, check, query, unless_error
 from quorate.proxy.core.commands.blocking import execute_blocking
@@ -53,7 +52,7 @@ _OUT_OF_TIME_WARNING = (
     "a go-redis pipeline was about to exceed its timeout, so the rest was not executed. Send "
     "shorter pipelines, or raise both the client's `ReadTimeout` and --timeout"
 )
-_WITHOUT_DATABASE = frozenset({b"PING", b"ECHO"})
+_WITHOUT_DATABASE = frozenset({b"PING", b"ECHO", b"PUBLISH", b"SPUBLISH"})
 _QUICK_QUERIES = frozenset(b"COMMAND ECHO LASTSAVE LATENCY SLOWLOG TIME WAIT".split())
 _CHANGES = frozenset({b"SET", b"SETUSER", b"DELUSER"})
 """The subcommands of `CONFIG` and `ACL` that must not be retried."""
@@ -168,8 +167,12 @@ def _reply_to(client: ProxyClient, words: Words) -> Exchange[bytes]:
             client.context.require_database()
         return (yield from _HANDLERS.get(words[0], _on_node)(client, words))
     except RefusedError as error:
+        client.context.note_rejection(words, error)
         return encode_error(error.code, error.text)
     except (NoRouteError, ClerkError) as failure:
+        refusal = failure.refusal if isinstance(failure, NoRouteError) else None
+        if refusal is not None and (reply := refusal.reply) is not None:  # such as `NOAUTH`
+            client.context.note_rejection(words, RefusedError(reply.text, code=reply.code))
         return fail_command(client, failure, is_write=words[0] == b"EXEC" or _is_change(words))
 
 
@@ -255,12 +258,7 @@ def _follow(client: ProxyClient, _words: Words) -> Exchange[bytes]:
 
 
 def _select(client: ProxyClient, words: Words) -> Exchange[bytes]:
-    try:
-        yield from check(client, words)
-    except RefusedError as error:
-        if error.code == "ERR" and matches_integer(words[1]):
-            client.context.deselect()  # later commands must not use the previous database
-        raise
+    yield from check(client, words)
     yield from transactions.use_database(client, int(words[1]))
     return OK
 

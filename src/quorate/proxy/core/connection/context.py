@@ -5,6 +5,7 @@ A node would normally keep this state. The proxy keeps it instead, so that it su
 
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.requests import Words
+from quorate.kv.errors import RefusedError
 from quorate.node.connections.state import ALL_REQUESTS, ConnectionState
 from quorate.node.definitions.parser import Parser
 from quorate.node.features.pubsub.commands import check_while_subscribed
@@ -65,7 +66,10 @@ class ClientContext:
 
     def deselect(self) -> None:
         """Rejects data commands until the next `SELECT`, since the database may be wrong."""
-        self._state.database = None
+        self._state.deselect()
+
+    def note_rejection(self, words: Words, error: RefusedError) -> None:
+        self._state.note_rejection(words, error)
 
     def require_database(self) -> int:
         """Returns the database, or raises `RefusedError` if none is selected."""
