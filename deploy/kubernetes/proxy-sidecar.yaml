@@ -30,7 +30,6 @@ spec:
           args:
             - proxy
             - --listen-http=[::]:9379  # IPv4 and IPv6
-            - --insecure  # for the HTTP port, which serves only health checks and metrics
             - --log-format=json
           env:
             # The last address is the service, which works while DNS still has a pod's old address.

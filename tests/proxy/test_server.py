@@ -169,6 +169,26 @@ def test_certificates_are_reloaded_without_closing_clients(tmp_path, signals):
 
 
 @pytest.mark.fresh_processes
+def test_links_last_only_while_the_nodes_authority_is_trusted(tmp_path):
+    ca = CertificateAuthority.create(tmp_path / "foreign").ca
+    foreign = ca.read_bytes()
+    with SteadyCluster.create(tmp_path / "cluster", nodes=1, secure=True) as cluster:
+        cluster.start()
+        asyncio.run(cluster.wait_until_serving())
+        ca.write_bytes((cluster.tls_dir / "ca.crt").read_bytes() + foreign)
+        with proxy_for(cluster, f"--ca={ca}") as (process, connect):
+            client = connect()
+            assert client.call(*cluster.access.login) == client.call("MONITOR") == b"OK"
+            process.send_signal(signal.SIGHUP)
+            wait_for_line(process, "reloaded")
+            assert client.call("PING") == b"PONG"  # a monitor does not outlive its link
+            ca.write_bytes(foreign)
+            process.send_signal(signal.SIGHUP)
+            while client.replies(1):
+                pass
+
+
+@pytest.mark.fresh_processes
 def test_reload_keeps_a_client_certificate_whose_key_is_missing(tmp_path):
     authority = CertificateAuthority.create(directory := tmp_path / "tls")
     authority.issue("client")
@@ -181,13 +201,12 @@ def test_reload_keeps_a_client_certificate_whose_key_is_missing(tmp_path):
         assert "keeping the previous" in line
 
 
-@pytest.mark.parametrize("option", ["--listen", "--listen-http"])
-def test_address_beyond_loopback_needs_insecure(option, tmp_path):
+@pytest.mark.parametrize(("option", "status"), [("--listen", 2), ("--listen-http", 0)])
+def test_only_clients_beyond_loopback_need_insecure(option, status, tmp_path):
     node, port = free_ports(2)
-    others = f"--servers=127.0.0.1:{node}", f"--unix-socket={tmp_path}/s"
+    others = f"--servers=127.0.0.1:{node}", f"--unix-socket={tmp_path}/s", "--check"
     ended = quorate("proxy", *others, f"{option}=0.0.0.0:{port}")
-    assert ended.returncode == 2
-    assert "--insecure" in str(ended.stderr)
+    assert (ended.returncode, "--insecure" in str(ended.stderr)) == (status, bool(status))
 
 
 @pytest.mark.parametrize(

@@ -118,8 +118,8 @@ _LEAST_BUFFER_BYTES = 8 * MIB
     "--insecure",
     is_flag=True,
     envvar="QUORATE_PROXY_INSECURE",
-    help="Allow listening on addresses that other machines can reach, even though connections to "
-    "the proxy do not use TLS.",
+    help="Allow serving clients on addresses that other machines can reach, even though "
+    "connections to the proxy do not use TLS.",
 )
 @click.option(
     "--check",
@@ -180,7 +180,7 @@ def proxy(  # noqa: PLR0913 - its options
             tls_files=given_tls_files(),
             drain_timeout_s=drain_timeout,
             listen=_guarded("--listen", listen, is_allowed=insecure),
-            listen_http=_guarded("--listen-http", listen_http, is_allowed=insecure),
+            listen_http=tuple(read_addresses(listen_http, "--listen-http")),
             unix_socket=unix_socket_settings(unix_socket, unix_socket_permissions),
             held=held,
             settings=ProxySettings(

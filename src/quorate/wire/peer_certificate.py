@@ -37,12 +37,16 @@ class Certificate(msgspec.Struct, frozen=True, kw_only=True):
         names: the host names; the first label may be `*`.
         addresses: the IPv4 and IPv6 addresses.
         serial: what identifies it in a revocation list.
+        chain: the certificates that the other side has sent, in DER, starting with its own.
+        authority: the trusted certificate at which the verification ended, in DER.
     """
 
     uris: tuple[str, ...] = ()
     names: tuple[str, ...] = ()
     addresses: tuple[str, ...] = ()
     serial: Serial | None = None
+    chain: tuple[bytes, ...] = ()
+    authority: bytes = b""
 
     @property
     def node_uris(self) -> tuple[str, ...]:

@@ -132,21 +132,28 @@ def test_certificates_of_clients(machines, tmp_path):
         client.call(b"PING")
 
 
-def test_revocation_disconnects_only_the_clients_with_that_certificate(machines, tmp_path):
+@pytest.mark.parametrize("is_revoked", [True, False], ids=["revoked", "authority removed"])
+def test_withdrawn_trust_disconnects_only_the_affected_clients(machines, tmp_path, is_revoked):
     """Whoever had connected with a stolen key stayed connected."""
     authority = CertificateAuthority.create(tmp_path / "certs")
+    issuer = authority if is_revoked else CertificateAuthority.create(tmp_path / "other")
+    kept = authority.ca.read_bytes()
+    authority.ca.write_bytes(kept + issuer.ca.read_bytes())
     (web_port,) = free_ports(1)
     options = "--tls-auth-clients", f"--listen-http={LOOPBACK}:{web_port}"
     (node,) = found(machines, authority, 1, *options)
-    files = authority.issue("stolen")
+    files = issuer.issue("stolen")
     tls = client_context(authority.ca, files.cert, files.key)
     browser = HTTPSConnection(LOOPBACK, web_port, context=tls, timeout=HANG_S)
     with connect(node, tls) as stolen, connect(node) as other, contextlib.closing(browser):
         assert stolen.call(b"PING") == other.call(b"PING") == b"PONG"
         browser.request("GET", "/livez")
         assert browser.getresponse().read()
-        authority.revoke("stolen")
-        eventually(lambda: "reloaded the TLS" in node.log, "the revocation is read")
+        if is_revoked:
+            authority.revoke("stolen")
+        else:
+            authority.ca.write_bytes(kept)
+        eventually(lambda: "reloaded the TLS" in node.log, "the change is read")
         assert other.call(b"PING") == b"PONG"
         with contextlib.suppress(ConnectionError, ssl.SSLError):
             stolen.send(encode_command(b"PING"))

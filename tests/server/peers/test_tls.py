@@ -166,12 +166,30 @@ async def test_a_revocation_ends_open_links(members, authority):
         await exchange(one, two)
         authority.revoke("node-2")
         with contextlib.closing(one.tls):
-            one.tls.watch(one.links.end_revoked_links)
+            one.tls.watch(one.links.end_distrusted_links)
             one.tls.reload()
             await one.is_refused.wait()
             await two.is_refused.wait()
         assert "certificate revoked" in one.failures[TWO]
         assert "certificate revoked" in two.failures[ONE]
+
+
+async def test_removing_an_authority_ends_open_links(members, authority, tmp_path):
+    old = CertificateAuthority.create(tmp_path / "old")
+    old.issue_node("c", TWO, [LOOPBACK])
+    kept = authority.ca.read_bytes()
+    both = kept + old.ca.read_bytes()
+    for each in (authority, old):
+        each.ca.write_bytes(both)
+    one, two = peer(ONE, members, authority), peer(TWO, members, old)
+    async with running(one, two):
+        await exchange(one, two)
+        authority.ca.write_bytes(kept)
+        with contextlib.closing(one.tls):
+            one.tls.watch(one.links.end_distrusted_links)
+            one.tls.reload()
+            await one.is_refused.wait()
+            await two.is_refused.wait()
 
 
 class Echo(SimpleMachine):

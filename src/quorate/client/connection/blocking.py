@@ -15,6 +15,7 @@ from mypy_extensions import mypyc_attr
 
 from quorate.client.connection.encryption import Encryption
 from quorate.runtime.net.tcp import RequestBytes, drop_unacknowledged, keep_alive, round_trip_us
+from quorate.wire.peer_certificate import Certificate
 from quorate.wire.resp_client import ReceivedReply, ReplyParser, encode_commands
 
 _REPLY_BYTES: Final = 64 * 1024
@@ -77,6 +78,16 @@ class BlockingConnection:
 
     def close(self) -> None:
         self._socket.close()
+
+    def certificate(self) -> Certificate | None:
+        """Returns the server's certificate; None without TLS, and during the handshake."""
+        session = self._encryption.session
+        return session.certificate() if session is not None and session.is_established else None
+
+    def interrupt(self) -> None:
+        """Makes the connection fail, as if the server had closed it. Its user must close it."""
+        with contextlib.suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
 
     def probe_often(self) -> None:
         """Makes the kernel end the connection within 15 s after the network has lost it."""

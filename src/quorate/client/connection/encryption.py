@@ -53,7 +53,7 @@ class Encryption:
     def __init__(
         self, server: str, tls: ssl.SSLContext | None, *, may_log_in: bool = False
     ) -> None:
-        self._session = (
+        self.session = (
             None if tls is None else TlsSession(tls, parse_address(server).certified_name)
         )
         self._unsent = b""
@@ -64,15 +64,15 @@ class Encryption:
     @property
     def changes_nothing(self) -> bool:
         """Whether `send` and `receive` may be skipped from now on."""
-        return self._session is None and self._plain_text is _PlainText.ALLOWED
+        return self.session is None and self._plain_text is _PlainText.ALLOWED
 
     @property
     def is_in_handshake(self) -> bool:
-        return self._session is not None and not self._session.is_established
+        return self.session is not None and not self.session.is_established
 
     def send(self, requests: bytes) -> bytes:
         """Returns the bytes for the socket."""
-        session = self._session
+        session = self.session
         if session is None:
             return self._send_plain(requests)
         if session.is_established:
@@ -82,7 +82,7 @@ class Encryption:
 
     def receive(self, data: bytes) -> tuple[bytes, bytes]:
         """Returns the newly decrypted text, and any handshake bytes to send back."""
-        session, answer = self._session, b""
+        session, answer = self.session, b""
         if session is None:
             return self._receive_plain(data)
         if not session.is_established:

@@ -1,25 +1,31 @@
 """Builds a node's certificate chain, reports its expiry times, and explains a rejection.
 
-OpenSSL alone decides whether a certificate is valid, but its messages are vague. It reports
-"certificate has expired" for any certificate in the chain, and "unable to get local issuer
-certificate" for four different mistakes. `Diagnosis` works out which case applies.
+OpenSSL alone decides whether a new connection's certificate is valid, but its messages are vague.
+It reports "certificate has expired" for any certificate in the chain, and "unable to get local
+issuer certificate" for four different mistakes. `Diagnosis` works out which case applies.
+
+OpenSSL cannot verify an open connection again, so `CurrentTrust` does that after a reload.
 """
 
 import ssl
 import warnings
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
+from functools import cache, partial
+from itertools import pairwise
 from pathlib import Path
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID
 from msgspec.structs import replace
 
 from quorate.protocol.status import EXPIRY_WARNING_MS, CertificateStatus
 from quorate.runtime.tls.failures import Distrust, advice_on_distrust
-from quorate.runtime.tls.loading import Block
+from quorate.runtime.tls.loading import Block, Trust
 from quorate.runtime.tls_settings import CertificateError, TlsFiles
+from quorate.wire.peer_certificate import Certificate, Serial
 
 _DAMAGE = (ValueError, TypeError, KeyError, x509.InvalidVersion)
 """The errors that `cryptography` raises for a damaged file. It parses names lazily."""
@@ -99,6 +105,51 @@ def _signs(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
     except ValueError, TypeError, UnsupportedAlgorithm:  # OpenSSL knows more algorithms
         pass
     return True
+
+
+class CurrentTrust:
+    """The trusted authorities and the revocation lists of one load of the files.
+
+    Raises:
+        CertificateError: a file is damaged.
+    """
+
+    def __init__(self, trust: Trust) -> None:
+        ca, crl = trust
+        self.authorities = [] if ca is None else parse_certificates(ca.path, ca.certificates)
+        """Empty if the system's authorities are trusted."""
+        self.revocations = [] if crl is None else parse_revocations(crl.path, crl.revocation_lists)
+        self._encoded = {each.public_bytes(Encoding.DER) for each in self.authorities}
+        self._is_signed = cache(partial(_leads_to, self.authorities))  # clients share certificates
+        self._revoked: set[Serial] = set()
+        for revocations in self.revocations:
+            issuer = frozenset(str(part.value) for part in revocations.issuer)
+            self._revoked.update(Serial(issuer, entry.serial_number) for entry in revocations)
+
+    def why_withdrawn(self, certificate: Certificate) -> str:
+        """Returns why a certificate that earlier files have verified is not trusted now, if so."""
+        if certificate.serial in self._revoked:
+            return "was revoked"
+        is_kept = not self._encoded or certificate.authority in self._encoded
+        return "" if is_kept or self._is_signed(certificate.chain) else "has lost its authority"
+
+
+def _leads_to(authorities: Sequence[x509.Certificate], sent: tuple[bytes, ...]) -> bool:
+    """Whether one of the authorities, perhaps a renewed one, vouches for a chain."""
+    try:
+        own, *others = map(x509.load_der_x509_certificate, sent)
+        issuers = [each for each in others if _may_sign(each)]
+        chain = chain_of([own, *issuers], authorities)
+        for held, issuer in pairwise(chain):  # `chain_of` accepts what it cannot verify
+            held.verify_directly_issued_by(issuer)
+    except (UnsupportedAlgorithm, *_DAMAGE):
+        return False
+    return chain[-1] in authorities
+
+
+def _may_sign(held: x509.Certificate) -> bool:
+    constraints = _extension(held, x509.BasicConstraints)
+    return constraints is not None and constraints.ca
 
 
 # --------------------------------------------------------------------- expiry
@@ -252,9 +303,8 @@ class Diagnosis:
 
     def _false_authority(self) -> str:
         for held in self._chain[1:]:
-            constraints = _extension(held, x509.BasicConstraints)
             is_old_root = held.version is x509.Version.v1 and held.subject == held.issuer
-            if not is_old_root and (constraints is None or not constraints.ca):
+            if not is_old_root and not _may_sign(held):
                 return (
                     f"{self._name(held)} may not sign certificates: issue it again with "
                     "basicConstraints=critical,CA:TRUE"

@@ -6,7 +6,6 @@ their ClientHello, and are given the node's own certificate instead.
 """
 
 import ssl
-from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple, Self
 
@@ -14,18 +13,18 @@ from cryptography import x509
 
 from quorate.protocol.status import CertificateStatus
 from quorate.runtime.tls.chains import (
+    CurrentTrust,
     Diagnosis,
     certificate_statuses,
     chain_of,
     parse_certificates,
-    parse_revocations,
     public_statuses,
 )
 from quorate.runtime.tls.failures import describe_failure
 from quorate.runtime.tls.loading import KeyPair, PemFile, Trust
 from quorate.runtime.tls.session import NODE_PROTOCOL, TlsSession
 from quorate.runtime.tls_settings import CertificateError, TlsFiles
-from quorate.wire.peer_certificate import Certificate, Serial
+from quorate.wire.peer_certificate import Certificate
 
 
 class TlsContexts(NamedTuple):
@@ -46,7 +45,7 @@ class TlsContexts(NamedTuple):
     """The certificate of this node."""
     public: Certificate
     """The certificate that clients see."""
-    revoked: frozenset[Serial]
+    trust: CurrentTrust
     statuses: tuple[CertificateStatus, ...]
     """The expiry of each certificate, starting with this node's."""
 
@@ -78,10 +77,8 @@ def load_contexts(files: TlsFiles, *, authenticates_clients: bool) -> TlsContext
         CertificateError: a file is unusable, or a peer with the same files would reject this node.
     """
     node, trust = _Presented.read(files.cert, files.key), Trust.read(files.ca, files.crl)
-    assert trust.authorities is not None
-    trusted = parse_certificates(files.ca, trust.authorities.certificates)
-    crl = trust.revocations
-    revocations = [] if crl is None else parse_revocations(crl.path, crl.revocation_lists)
+    current = CurrentTrust(trust)
+    trusted = current.authorities
 
     from_peers, to_peers = _accepting(trust, node, ssl.CERT_REQUIRED), _connecting(trust, node)
     to_peers.check_hostname = False
@@ -92,7 +89,7 @@ def load_contexts(files: TlsFiles, *, authenticates_clients: bool) -> TlsContext
             files,
             node.certificates,
             trusted,
-            revocations,
+            current.revocations,
             authenticates_clients=authenticates_clients,
         )
     ]
@@ -117,7 +114,7 @@ def load_contexts(files: TlsFiles, *, authenticates_clients: bool) -> TlsContext
         as_client,
         own,
         seen,
-        _revoked(revocations),
+        current,
         tuple(statuses),
     )
 
@@ -178,11 +175,3 @@ def _shake_hands(
     except ssl.SSLError as error:
         raise CertificateError(f"cannot use {cert}: {describe_failure(error)}") from error
     return client.certificate()
-
-
-def _revoked(lists: Sequence[x509.CertificateRevocationList]) -> frozenset[Serial]:
-    revoked: set[Serial] = set()
-    for revocations in lists:
-        issuer = frozenset(str(part.value) for part in revocations.issuer)
-        revoked.update(Serial(issuer, entry.serial_number) for entry in revocations)
-    return frozenset(revoked)

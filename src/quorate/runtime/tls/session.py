@@ -72,7 +72,7 @@ class TlsSession:
         try:
             fields: dict[str, Any] = self._tls.getpeercert() or {}
         except UnicodeDecodeError, ssl.SSLError:  # OpenSSL accepts names that Python cannot read
-            return Certificate()
+            fields = {}
         held: dict[str, list[str]] = {"URI": [], "DNS": [], "IP Address": []}
         for kind, value in fields.get("subjectAltName", ()):
             if kind in held:
@@ -83,6 +83,8 @@ class TlsSession:
             names=tuple(held["DNS"]),
             addresses=tuple(held["IP Address"]),
             serial=Serial(issuer, int(fields.get("serialNumber", "0"), 16)),
+            chain=tuple(self._tls.get_unverified_chain()),
+            authority=b"".join(self._tls.get_verified_chain()[-1:]),
         )
 
     def decrypt(self, data: bytes | memoryview) -> bytes:

@@ -258,7 +258,7 @@ class LifeCycle:
                     log=ConnectionLog("client"),
                     # An embedded node has not reserved file descriptors for its clients.
                     spare_places=lambda: 0 if config.is_embedded else free_places(),
-                    on_established=tls.end_when_revoked,
+                    on_established=tls.end_when_distrusted,
                 )
                 stack.callback(handshakes.close)
                 listeners.accept(handshakes.new_protocol, handshakes.free_places)

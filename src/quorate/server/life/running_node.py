@@ -132,7 +132,7 @@ class RunningNode:
     def start(self) -> None:
         """Accepts the connections of other nodes, and schedules the first turn."""
         if self.tls is not None:
-            self.tls.watch(self.links.end_revoked_links)
+            self.tls.watch(self.links.end_distrusted_links)
         self._peers.accept(self.links.incoming_protocol, lambda: MAX_PENDING_HANDSHAKES)
         self.driver.start()
 

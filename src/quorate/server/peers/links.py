@@ -216,12 +216,13 @@ class PeerLinks:
         """Reports to `PeerAdmission` the members that another node has listed."""
         self._admission.members_reported(addresses, index)
 
-    def end_revoked_links(self) -> None:
-        """Ends the links with nodes that presented a certificate which has since been revoked."""
+    def end_distrusted_links(self) -> None:
+        """Ends the links with nodes whose certificates are no longer trusted."""
         assert self._tls is not None
+        trust = self._tls.contexts.trust
         for link in [*self._open, *self.outgoing()]:
-            if link.certificate and link.certificate.serial in self._tls.contexts.revoked:
-                link.abort("its certificate was revoked")
+            if link.certificate and (reason := trust.why_withdrawn(link.certificate)):
+                link.abort(f"its certificate {reason}")
 
     def outgoing(self) -> list[PeerProtocol]:
         """Returns the links on which this node sends."""
@@ -247,8 +248,8 @@ class PeerLinks:
 
     def why_unproven(self, node: NodeId, certificate: Certificate) -> str | None:
         assert self._tls is not None
-        if certificate.serial in self._tls.contexts.revoked:  # revoked during the handshake
-            return f"the certificate of node {node} was revoked: replace it"
+        if withdrawn := self._tls.contexts.trust.why_withdrawn(certificate):  # during the handshake
+            return f"the certificate of node {node} {withdrawn}: replace it"
         reason = self._admission.why_unproven(node, certificate)
         if reason and not certificate.node_uris and (certificate.names or certificate.addresses):
             self.has_unknown_host.set()

@@ -18,7 +18,7 @@ from quorate.runtime.clock import wall_clock_ms
 from quorate.runtime.files.secret_files import SecretFileError, read_secret_file
 from quorate.runtime.tls.session import TlsSession, is_from_node
 from quorate.runtime.tls_settings import CertificateError, TlsSettings
-from quorate.wire.peer_certificate import Certificate, Serial, why_unproven
+from quorate.wire.peer_certificate import Certificate, why_unproven
 
 if TYPE_CHECKING:
     from quorate.runtime.tls.contexts import TlsContexts
@@ -48,7 +48,7 @@ class NodeTls:
         """Why the files now on disk cannot be used; empty if they can."""
         self._is_reload_due = asyncio.Event()
         self._next_warning_ms = 0
-        self._clients: WeakKeyDictionary[asyncio.Transport, Serial | None] = WeakKeyDictionary()
+        self._clients: WeakKeyDictionary[asyncio.Transport, Certificate] = WeakKeyDictionary()
         self._watching: asyncio.Task[None] | None = None
 
     @property
@@ -64,14 +64,15 @@ class NodeTls:
             return None
         return contexts.from_nodes if is_node else contexts.from_clients
 
-    def end_when_revoked(self, transport: asyncio.Transport, session: TlsSession) -> None:
-        """Ends a client's connection as soon as the certificate that it has shown is revoked."""
+    def end_when_distrusted(self, transport: asyncio.Transport, session: TlsSession) -> None:
+        """Ends a client's connection as soon as its certificate is no longer trusted."""
         if session.has_certificate:
-            self._clients[transport] = session.certificate().serial
-            self._end_if_revoked(transport)  # the handshake may have begun before a reload
+            self._clients[transport] = session.certificate()
+            self._end_if_distrusted(transport)  # the handshake may have begun before a reload
 
-    def _end_if_revoked(self, transport: asyncio.Transport) -> None:
-        if self._clients[transport] in self.contexts.revoked and not transport.is_closing():
+    def _end_if_distrusted(self, transport: asyncio.Transport) -> None:
+        certificate = self._clients[transport]
+        if not transport.is_closing() and self.contexts.trust.why_withdrawn(certificate):
             transport.abort()
 
     def to_peers(self) -> ssl.SSLContext | None:
@@ -157,7 +158,7 @@ class NodeTls:
         self.contexts = await in_background(self._load)
         self._contents, self._next_warning_ms = contents, 0
         for transport in [*self._clients]:
-            self._end_if_revoked(transport)
+            self._end_if_distrusted(transport)
         validities = [
             f"{status.file} is valid until {format_end(status)}"
             for status in self.contexts.statuses

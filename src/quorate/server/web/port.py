@@ -66,7 +66,7 @@ async def serving_http(
                 plain_refusal=None,
                 limit=limit,
                 log=ConnectionLog("HTTP"),
-                on_established=tls.end_when_revoked,
+                on_established=tls.end_when_distrusted,
             )
             stack.callback(handshakes.close)
             stack.callback(listeners.close)
