@@ -316,8 +316,8 @@ async def test_rejected_command_fails_those_that_rely_on_it_but_not_the_pool(
     await done(make(url).execute_command("ACL SETUSER few on >p ~* +@read +@write"))
     client = make(url, username="few", password="p", max_connections=1)
     pipe = client.pipeline(transaction=False)
-    for command in commands.format(key).split("; "):
-        pipe.pipeline_execute_command(*command.split())
+    for command in commands.split("; "):
+        pipe.pipeline_execute_command(*(word.format(key) for word in command.split()))
     assert isinstance((await done(pipe.execute(raise_on_error=False)))[-1], redis.ResponseError)
     assert await done(client.pipeline().incr(key).execute()) == [1]
     assert await done(client.blpop([f"{key}:list"], 0.01)) is None
