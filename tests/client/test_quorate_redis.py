@@ -323,6 +323,25 @@ async def test_rejected_command_fails_those_that_rely_on_it_but_not_the_pool(
     assert await done(client.blpop([f"{key}:list"], 0.01)) is None
 
 
+async def test_rejected_select_lasts_while_the_application_holds_the_connection(url, make, key):
+    """Both writes went to the previous database."""
+    client = make(url, single_connection_client=True)
+    with pytest.raises(redis.ResponseError, match="out of range"):
+        await done(client.select(99))
+    with pytest.raises(redis.ResponseError, match="no database is selected"):
+        await done(client.incr(key))
+
+    client = make(url, max_connections=1)
+    pipe = client.pipeline()
+    await done(pipe.watch(key))
+    with pytest.raises(redis.ResponseError, match="SELECT after WATCH"):
+        await done(pipe.select(3))
+    pipe.multi()
+    with pytest.raises(redis.ResponseError, match="no database is selected"):
+        await done(pipe.incr(key).execute())
+    assert await done(client.incr(key)) == 1
+
+
 async def test_denied_watch_fails_only_its_own_transaction(url, make, key):
     await done(make(url).execute_command("ACL SETUSER few on >p ~* +@read +@write"))
     client = make(url, username="few", password="p", max_connections=1)

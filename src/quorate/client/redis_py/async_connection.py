@@ -27,7 +27,7 @@ class AsyncOnceConnection(OnceConnection[AsyncDriver[CommandLink]]):
 
     async def connect(self) -> None:
         """Drops the previous user's unread replies. Connecting is deferred to the next call."""
-        self._state.unwatched.clear()
+        self._state.forget_failures()
         if self._subscriber is None:
             self._replies.clear()
             try:

@@ -86,7 +86,7 @@ class BlockingOnceConnection(OnceConnection[BlockingDriver[CommandLink]]):
 
     def connect(self) -> None:
         """Drops the previous user's unread replies. Connecting is deferred to the next call."""
-        self._state.unwatched.clear()
+        self._state.forget_failures()
         self._is_in_use = True
         if self._subscriber is None and self._waiting is None:
             self._replies.clear()

@@ -6,9 +6,8 @@ the client keeps them, so that they survive a failover to another node.
 `WATCH` fetches a log index for each key, which is valid on every node. The commands after `MULTI`
 are queued here, and `EXEC` sends everything as one `QUORATE.EXEC` in a session.
 
-As on a node, a rejected `SELECT` or `WATCH` fails the commands that rely on it. But a pool gives
-the connection to others, who know nothing of the error. So a rejected `SELECT` affects only the
-rest of its call, and a rejected `WATCH` is forgotten when the connection changes hands.
+As on a node, a failed `SELECT` or `WATCH` fails the commands that rely on it. But a pool gives the
+connection to others, who know nothing of the error, so the failure is forgotten at that point.
 """
 
 from typing import Any
@@ -56,7 +55,7 @@ _LOCAL_IN_TRANSACTIONS = frozenset(
     b"CLIENT CLUSTER COMMAND CONFIG INFO LASTSAVE LATENCY ROLE SLOWLOG TIME WAIT WAITAOF".split()
 )
 """Inside `MULTI`, these commands are executed after the transaction, as a node would do."""
-_NO_DATABASE = ErrorReply("ERR", "no database is selected: a SELECT in this pipeline was rejected")
+_NO_DATABASE = ErrorReply("ERR", "no database is selected, since a SELECT has failed")
 _LOST_WATCH = ErrorReply("EXECABORT", "Transaction discarded because WATCH has failed")
 
 
@@ -79,7 +78,7 @@ class ClientState:
         self._queue: list[Words] | None = None
         self._watched: dict[bytes, Words] = {}
         self._watched_in: int | None = None  # the cluster's generation at the first watched key
-        self.unwatched: set[bytes] = set()
+        self._unwatched: set[bytes] = set()
         """The keys whose `WATCH` has failed. `EXEC` executes nothing while there are any."""
         self._has_database = True
 
@@ -91,7 +90,6 @@ class ClientState:
             OutcomeUnknownError: the first N commands are each executed once, and N is unknown.
         """
         self.sender.begin(now)
-        self._has_database = True
         return self._call(commands)
 
     def _call(self, commands: list[Words]) -> RequestPlan[list[Any]]:
@@ -127,6 +125,11 @@ class ClientState:
         except NoRouteError as failure:
             raise self.sender.error_for(failure) from None
 
+    def forget_failures(self) -> None:
+        """Frees the connection's next user from the effects of a failed `SELECT` or `WATCH`."""
+        self._unwatched.clear()
+        self._has_database = True
+
     def drop_queue(self) -> None:
         """Leaves `MULTI`. Watched keys stay, because a pipeline may still rely on them."""
         self._queue = None
@@ -141,17 +144,19 @@ class ClientState:
             case "watch" if len(arguments) > 1:
                 return (yield from self._watch(arguments[1:]))
             case "unwatch" if len(arguments) == 1:
-                self._watched, self.unwatched = {}, set()
+                self._watched, self._unwatched = {}, set()
                 return b"OK"
             case "reset" if len(arguments) == 1:
                 self._end_transaction()
                 self.sender.profile, self._has_database = self._first_profile, True
                 return b"RESET"
             case "select":
-                reply = yield from self._on_node(name, arguments)
                 current = [arguments[0], b"%d" % self.sender.profile.database]
-                self._has_database = arguments == current or not is_error(value_of(reply))
-                if not self._has_database:  # the node has deselected the private link's database
+                self._has_database = arguments == current  # remains if the request times out
+                reply = yield from self._on_node(name, arguments)
+                if not is_error(value_of(reply)):
+                    self._has_database = True
+                elif not self._has_database:  # the node has deselected the private link's database
                     yield from self._on_node(name, current)
                 return reply
             case _:
@@ -159,7 +164,7 @@ class ClientState:
 
     def _end_transaction(self) -> None:
         self._queue, self._watched = None, {}
-        self.unwatched.clear()
+        self._unwatched.clear()
 
     def _on_node(self, name: str, arguments: Words) -> RequestPlan[Any]:
         match name:
@@ -212,13 +217,13 @@ class ClientState:
         return None
 
     def _watch(self, keys: Words) -> RequestPlan[Any]:
-        self.unwatched.update(keys)
+        self._unwatched.update(keys)
         if not self._has_database:
             return _NO_DATABASE
         (reply,) = yield from self.sender.read([[b"QUORATE.WATCH", *keys]])
         if is_error(found := value_of(reply)):
             return reply
-        self.unwatched.difference_update(keys)
+        self._unwatched.difference_update(keys)
         if not self._watched:
             self._watched_in = self.sender.generation
         for key, (index, exists) in zip(keys, found, strict=True):
@@ -243,7 +248,7 @@ class ClientState:
                 return b"QUEUED"
 
     def _execute(self, queue: list[Words]) -> RequestPlan[Any]:
-        if self.unwatched or not self._has_database:
+        if self._unwatched or not self._has_database:
             self._end_transaction()
             return _LOST_WATCH if self._has_database else _NO_DATABASE
         request = [b"QUORATE.EXEC", b"%d" % len(self._watched)]
