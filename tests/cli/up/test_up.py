@@ -7,6 +7,7 @@ import os
 import signal
 import socket
 import subprocess
+from pathlib import Path
 
 import pytest
 from tests.server.web.site import Port
@@ -76,6 +77,15 @@ def test_max_raft_state_reaches_the_nodes(tmp_path):
 
         # The log keeps growing until the snapshot that replaces it is on the disk.
         eventually(has_short_log, "a snapshot has replaced the log")
+
+
+@pytest.mark.skipif(not Path("/proc").exists(), reason="reads a command line from /proc")
+def test_keep_level_reaches_the_nodes_from_the_environment(tmp_path, monkeypatch):
+    """The nodes do not inherit the variable, so it was ignored, and the level was raised."""
+    monkeypatch.setenv("QUORATE_KEEP_LEVEL", "true")
+    with up("--dir", tmp_path, "--base-port", free_base_port(), "--nodes", 1) as running:
+        status = asyncio.run(ask_status(running.wait_until_ready(), timeout_s=HANG_S))
+        assert b"--keep-level" in Path(f"/proc/{status.pid}/cmdline").read_bytes()
 
 
 def test_new_cluster_has_the_latest_level(tmp_path):

@@ -107,7 +107,7 @@ _RELEASE_TIMEOUT_S = 3.0
     metavar="FOLDER|s3://BUCKET/PREFIX",
     help=_NOT_SAVED,
 )
-@click.option("--keep-level", is_flag=True, help=_NOT_SAVED)
+@click.option("--keep-level", is_flag=True, envvar="QUORATE_KEEP_LEVEL", help=_NOT_SAVED)
 @redis_client_options(_NOT_SAVED)
 def up(  # noqa: PLR0913 - one for each option
     directory: Path,
