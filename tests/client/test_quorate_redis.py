@@ -342,6 +342,17 @@ async def test_rejected_select_lasts_while_the_application_holds_the_connection(
     assert await done(client.incr(key)) == 1
 
 
+def test_node_does_not_blame_a_denied_watch_on_a_timeout(url, key):
+    with redis.Redis.from_url(url) as admin:
+        admin.execute_command("ACL SETUSER blind on >p ~* +@all -watch")
+    with redis.Redis.from_url(url, username="blind", password="p") as client:
+        pipe = client.pipeline()
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            pipe.watch(key)
+        with pytest.raises(redis.exceptions.ExecAbortError, match="WATCH has failed"):
+            pipe.incr(key).execute()
+
+
 async def test_denied_watch_fails_only_its_own_transaction(url, make, key):
     await done(make(url).execute_command("ACL SETUSER few on >p ~* +@read +@write"))
     client = make(url, username="few", password="p", max_connections=1)

@@ -14,7 +14,7 @@ from quorate.node.calls.replies import UNKNOWN, end_of_replies
 from quorate.node.calls.sizes import estimated_bytes
 from quorate.node.calls.traits import Trait
 from quorate.node.connections.connection import ReplySlot
-from quorate.node.connections.transactions import ABORTED, NOT_SUPPORTED, WATCHED_BYTES, Queue
+from quorate.node.connections.transactions import LOST_WATCH, NOT_SUPPORTED, WATCHED_BYTES, Queue
 from quorate.node.definitions.node_command import (
     Barrier,
     CommandResult,
@@ -58,7 +58,7 @@ def exec_(context: NodeContext) -> CommandResult:
         raise RefusedError("EXEC without MULTI")
     failure = queue.failure
     if transactions.has_lost_watch and not failure:
-        failure = f"{ABORTED}: WATCH had no answer"
+        failure = LOST_WATCH
     context.size += transactions.size
     transactions.end()
     if failure:

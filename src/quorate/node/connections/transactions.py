@@ -33,6 +33,7 @@ WATCHED_BYTES = 300
 """Measured memory of a watched key, without its own bytes."""
 NOT_SUPPORTED = "transactions are not supported"
 ABORTED = "Transaction discarded because of previous errors"
+LOST_WATCH = f"{ABORTED}: WATCH has failed"
 
 MANY_READ_ARGUMENTS: Final = 1_000
 """A read with more arguments may take long."""

@@ -14,7 +14,7 @@ from quorate.kv.errors import RefusedError
 from quorate.kv.formats.entries import Watched
 from quorate.node.calls.sizes import pending_bytes
 from quorate.node.connections.state import ConnectionState
-from quorate.node.connections.transactions import ABORTED, QUEUED, WATCHED_BYTES, Queue, is_local
+from quorate.node.connections.transactions import LOST_WATCH, QUEUED, WATCHED_BYTES, Queue, is_local
 from quorate.node.definitions.parser import Parser, check_queued, check_watched
 from quorate.protocol.replies import UNDONE, ErrorReply
 from quorate.wire.resp_reply import encode_error
@@ -122,7 +122,7 @@ class OpenTransaction:
 
     def check_intact(self) -> None:
         if (failure := self.queue.failure) or self._state.has_lost_watch:
-            raise RefusedError(failure or f"{ABORTED}: WATCH had no answer", code="EXECABORT")
+            raise RefusedError(failure or LOST_WATCH, code="EXECABORT")
 
     def exec_command(self, link_database: int) -> Words:
         """Builds `QUORATE.EXEC`, with the `DATABASES` option if it spans several databases."""
