@@ -15,7 +15,7 @@ x-environment: &environment
   QUORATE_MEMORY: 1GiB
   QUORATE_TLS_DIR: /etc/quorate
   QUORATE_ADMIN_PASSWORD_FILE: /etc/quorate/admin-password
-  # To archive to S3, put the access keys in .env in this directory, and set:
+  # To archive to S3, put the access keys in .env (mode 600) in this directory, and set:
   # QUORATE_ARCHIVE: s3://my-bucket/quorate
   # AWS_ENDPOINT_URL: https://s3.example.com
   # AWS_ACCESS_KEY_ID: ${AWS_ACCESS_KEY_ID:?}
