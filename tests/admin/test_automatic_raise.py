@@ -118,6 +118,16 @@ def test_the_count_is_not_saved_in_a_directory_that_was_emptied():
     assert not has_identity(files)
 
 
+@pytest.mark.parametrize("is_full", [False, True])
+def test_only_a_full_disk_lets_the_node_go_on_without_saving_the_count(is_full):
+    cluster = Upgraded(size=1)
+    cluster.run(SECOND)
+    cluster[1].disk.files.fail_next_sync(is_full=is_full)
+    cluster.run(SECOND)
+    assert cluster[1].disk.files.failed_syncs == 1
+    assert cluster[1].is_up == is_full
+
+
 SWARM_RUNS = [
     draw_options(seed, seconds=3, tempo=12, foundings=0, upgrade=True, automatic_raise=True)
     for seed in range(1, 30)

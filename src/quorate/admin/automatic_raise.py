@@ -21,7 +21,7 @@ from quorate.kv.errors import RefusedError
 from quorate.node.node import Node
 from quorate.protocol.status import GracePeriod
 from quorate.raft.configuration import NodeId
-from quorate.storage.errors import StorageError
+from quorate.storage.errors import DiskFullError
 from quorate.storage.store import Store
 from quorate.wire.clock_message import ClockAnswer, ClockQuestion
 
@@ -63,7 +63,11 @@ class AutomaticRaise:
         self._periods[member] = answer.grace_period
 
     def advance(self, now: int) -> bool:
-        """Counts the time since the last call. Returns whether it has proposed the new level."""
+        """Counts the time since the last call. Returns whether it has proposed the new level.
+
+        Raises:
+            StorageError: the disk has failed while the count was saved.
+        """
         level = self._node.level
         if level.present >= level.offered:
             self._periods.clear()
@@ -86,7 +90,7 @@ class AutomaticRaise:
         self._periods[self._node.raft.me] = GracePeriod(left_ms, settings.keeps_level)
         if self._uptime_us - self._saved_us >= settings.grace_period_us // _SAVES:
             self._saved_us = self._uptime_us
-            with contextlib.suppress(StorageError):  # the next start then counts this time again
+            with contextlib.suppress(DiskFullError):  # the next start then counts this time again
                 self._store.remember_uptime(self._uptime_us // 1000)
 
     def _is_due(self) -> bool:

@@ -16,6 +16,7 @@ must not be read or written, and `DiskFailedError` for any other error of the di
 the content of the file concerned is undefined, as after a crash.
 """
 
+from contextlib import closing
 from typing import Final, Protocol
 
 SECTOR_SIZE: Final = 512
@@ -113,9 +114,8 @@ def replace_file(disk: Disk, name: str, data: bytes) -> None:
     temporary = f"{name}.new"
     if temporary in disk.names():  # a crash left it
         disk.remove(temporary)
-    file = disk.create(temporary)
-    file.write_at(0, data)
-    file.sync()
-    file.close()
+    with closing(disk.create(temporary)) as file:
+        file.write_at(0, data)
+        file.sync()
     disk.rename(temporary, name)
     disk.sync_directory()

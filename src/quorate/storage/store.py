@@ -212,7 +212,7 @@ class Store:
         return uptime.duration_ms if uptime else 0
 
     def remember_uptime(self, duration_ms: int) -> None:
-        """Stores how long the node has run this release. The node may go on after an error."""
+        """Stores how long the node has run this release. The node may go on if the disk is full."""
         if has_identity(self._disk):  # a directory that was emptied has to stay empty
             uptime = Uptime(self._release, duration_ms)
             self._set_identity(msgspec.structs.replace(self.identity, uptime=uptime))

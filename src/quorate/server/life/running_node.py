@@ -15,6 +15,7 @@ from importlib.metadata import version
 
 import msgspec
 
+from quorate.admin.automatic_raise import AutomaticRaise
 from quorate.client.connection.access import Access
 from quorate.cluster.peer_admission import MAX_PENDING_HANDSHAKES
 from quorate.compilation import BUILD
@@ -40,6 +41,7 @@ from quorate.server.peers.links import PeerLinks
 from quorate.server.ports.listening import Listeners
 from quorate.server.ports.node_tls import NodeTls
 from quorate.storage.disk import Disk
+from quorate.storage.errors import StorageError
 from quorate.storage.identity import UNNAMED_MACHINE, Identity, load_identity, save_identity
 from quorate.storage.store import Store
 from quorate.wire.announcement import COMPARISON, FEATURES, RELEASE_PREFIX
@@ -125,6 +127,7 @@ class RunningNode:
                 tls=tls,
             )
             self._threads = threads.pop_all()
+        self.raiser = AutomaticRaise(self.node, store, monotonic_us())
         self.log_writer.start(self.driver.written)
         self._snapshots.start(self.driver)
         self.links.start(self.driver)
@@ -148,6 +151,14 @@ class RunningNode:
     def close(self) -> None:
         """Waits for the writes in progress, and stops the threads."""
         self._threads.close()
+
+    def advance_grace_period(self) -> None:
+        """Counts the time that the node has run, and raises the feature level if that is due."""
+        try:
+            if self.raiser.advance(monotonic_us()):
+                self._wake()
+        except StorageError as error:
+            self._fail(error)
 
     def access(self) -> Access:
         """Returns this node's current credentials for logging in to other nodes."""

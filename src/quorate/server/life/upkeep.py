@@ -8,7 +8,6 @@ import threading
 import time
 from collections.abc import Iterator
 
-from quorate.admin.automatic_raise import AutomaticRaise
 from quorate.node.findings.catalogue import FINDINGS
 from quorate.node.findings.definition import Occurrence
 from quorate.node.findings.disk import HANG_S
@@ -22,7 +21,7 @@ from quorate.server.archiving.archiver import Archiver
 from quorate.server.archiving.losses import MemoryKeeper
 from quorate.server.file_checks import FileWatch
 from quorate.server.life.running_node import RunningNode
-from quorate.server.peers.queries import reading_clocks
+from quorate.server.peers.queries import CLOCK_PERIOD_S, reading_clocks
 
 CHECK_PERIOD_S = 1.0
 
@@ -54,11 +53,12 @@ class Upkeep:
     def watching(self) -> Iterator[None]:
         """Reads clocks, checks files, samples the load and logs findings, within the context."""
         running, node = self._running, self._running.node
-        raiser = AutomaticRaise(node, running.store, monotonic_us())
         with (
-            reading_clocks(node, running.links, raiser, running.driver.request_turn),
+            reading_clocks(node, running.links, running.raiser),
             self._files.running(),
-            running_tasks(_sample_load(running), _log_overridden_limit(running)),
+            running_tasks(
+                _sample_load(running), _count_grace_period(running), _log_overridden_limit(running)
+            ),
             _logging_findings(node),
         ):
             yield
@@ -100,6 +100,12 @@ async def _sample_load(running: RunningNode) -> None:
             load.due_at = now
         load.sample(now, worked_us=int(worked_s * 1e6), is_throttling=flow.is_limiting)
         await asyncio.sleep((load.due_at - now) / 1e6)
+
+
+async def _count_grace_period(running: RunningNode) -> None:
+    while True:
+        await asyncio.sleep(CLOCK_PERIOD_S)
+        running.advance_grace_period()
 
 
 async def _log_overridden_limit(running: RunningNode) -> None:

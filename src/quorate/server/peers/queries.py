@@ -125,18 +125,14 @@ async def status_or_error(server: str, access: Access) -> NodeStatus | NoAnswerE
 
 
 @contextlib.contextmanager
-def reading_clocks(
-    node: Node, links: PeerLinks, raiser: AutomaticRaise, schedule_turn: Callable[[], None]
-) -> Iterator[None]:
+def reading_clocks(node: Node, links: PeerLinks, raiser: AutomaticRaise) -> Iterator[None]:
     """Reads this machine's clock and those of the other nodes, until the context is left."""
     links.on_clock_message = partial(_receive_clock_message, node, raiser)
-    with running_tasks(_ask_for_clocks(node, links, raiser, schedule_turn)):
+    with running_tasks(_ask_for_clocks(node, links, raiser)):
         yield
 
 
-async def _ask_for_clocks(
-    node: Node, links: PeerLinks, raiser: AutomaticRaise, schedule_turn: Callable[[], None]
-) -> None:
+async def _ask_for_clocks(node: Node, links: PeerLinks, raiser: AutomaticRaise) -> None:
     reported_ms = suspended_ms()
     while True:
         await asyncio.sleep(CLOCK_PERIOD_S)
@@ -146,8 +142,6 @@ async def _ask_for_clocks(
             node.level.dates.resumed(missed_ms, before)
         answer = ClockAnswer(before, wall_clock_ms(), 0)
         node.level.dates.answered(node.raft.me, answer, monotonic_us())
-        if raiser.advance(monotonic_us()):
-            schedule_turn()
         for link in links.outgoing():
             link.send_clock_message(raiser.question(monotonic_us()))
 

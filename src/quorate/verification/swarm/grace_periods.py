@@ -41,7 +41,7 @@ class _Process(NamedTuple):
 
 
 class GracePeriods:
-    """Runs each server's `AutomaticRaise`, as `server.peers.queries` does in production."""
+    """Runs each server's `AutomaticRaise`, as `server.life.upkeep` does in production."""
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self._cluster = cluster
