@@ -186,9 +186,15 @@ def _rewritten(database: int, arguments: Words, cluster: Destination) -> list[Wo
             return [[b"HSET", name, *pairs], *kept]
         case [b"HPEXPIREAT", name, deadline, b"FIELDS", _, *fields]:
             pass
-        case [b"HPEXPIREAT", name, deadline, condition, b"FIELDS", _, *fields]:
+        case [b"HPEXPIREAT", name, deadline, *rest]:
+            marker, new_ms = rest.index(b"FIELDS"), int(deadline)
+            conditions, fields = rest[:marker], rest[marker + 2 :]
             old = zip(fields, cluster.field_deadlines((database, name), fields), strict=True)
-            fields = [f for f, ms in old if is_met(condition, ms or NO_DEADLINE, int(deadline))]
+            fields = [
+                field
+                for field, ms in old
+                if all(is_met(each, ms or NO_DEADLINE, new_ms) for each in conditions)
+            ]
         case _:
             return [arguments]
     return [expire_fields(name, deadline, part) for part in _parts(fields, PART_MEMBERS)]

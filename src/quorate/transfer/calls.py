@@ -46,7 +46,7 @@ def simplified(words: Words, now_ms: int | None) -> list[Words]:
     """Returns commands with the same effect. Names and options are in upper case.
 
     A deadline appears only in `SET key value PXAT ms`, `PEXPIREAT key ms` and
-    `HPEXPIREAT key ms [condition] FIELDS ...`. `SET` and `HSETEX` may have `KEEPTTL`.
+    `HPEXPIREAT key ms [condition ...] FIELDS ...`. `SET` and `HSETEX` may have `KEEPTTL`.
 
     Args:
         words: a command, with its name in upper case.
@@ -86,7 +86,7 @@ def _on_collection(words: Words, now_ms: int | None) -> list[Words]:
             return _set_fields(key, FieldCall(_AT_TIME_ZERO, tuple(rest), sets=True), now_ms)
         case [b"HPEXPIREAT", key, deadline, *rest]:
             ms = parse_deadline(_AT_TIME_ZERO, "hpexpireat", deadline, 0, 1)
-            return [_with_condition_first(key, b"%d" % ms, rest)]
+            return [_with_conditions_first(key, b"%d" % ms, rest)]
         case [b"XADD" | b"XTRIM", *_]:
             return on_stream(words)[0]
     return [words]
@@ -119,15 +119,16 @@ def expire_fields(key: bytes, deadline_ms: bytes, fields: Words, *condition: byt
     return [b"HPEXPIREAT", key, deadline_ms, *condition, b"FIELDS", b"%d" % len(fields), *fields]
 
 
-def _with_condition_first(key: bytes, deadline_ms: bytes, rest: Words) -> Words:
-    """Since Redis 8.4, the condition may repeat and may follow the fields, unlike on a node."""
+def _with_conditions_first(key: bytes, deadline_ms: bytes, rest: Words) -> Words:
+    """Unlike a node, Redis 8.4 accepts a condition after the fields, and Valkey accepts two."""
     start = 0
     while start < len(rest) - 2 and as_keyword(rest[start]) in FIELD_CONDITIONS:
         start += 1
     end = start + 2 + max(0, parse_integer(rest[start + 1]))
     conditions = set(map(as_keyword, rest[:start] + rest[end:]))
-    if len(conditions) > 1 or not conditions <= FIELD_CONDITIONS:
+    if not conditions <= FIELD_CONDITIONS:
         raise syntax_error()
+    check_conditions({condition.decode(): True for condition in conditions})
     return expire_fields(key, deadline_ms, list(parse_fields(tuple(rest[start:end]))), *conditions)
 
 

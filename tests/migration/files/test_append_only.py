@@ -206,6 +206,7 @@ def test_files_are_checked_before_anything_is_written(target, tmp_path, first, t
         "PEXPIREAT balance 5 NEW",
         "HSETEX k FIELDS 1 f v NEW",
         "HPEXPIREAT k 5 FIELDS 1 f NEW",
+        "HPEXPIREAT k 5 NX XX FIELDS 1 f",
         "HGETDEL k FIELDS 1 f NEW",
         "ZADD k NEW 1 a",
         "RESTORE k 0 payload NEW",
@@ -223,6 +224,18 @@ def test_check_finds_arguments_that_a_node_rejects(target, tmp_path, command):
     error = error_of(run(target, folder_with(tmp_path, commands(command))))
     assert "BGREWRITEAOF" in error
     assert error.endswith("Nothing was written")
+
+
+def test_field_must_meet_both_conditions_of_valkey(target, tmp_path):
+    far = 4_000_000_000_000
+    script = (
+        f"HSET h early 1 late 1 never 1; HPEXPIREAT h {far} FIELDS 1 early;"
+        f"HPEXPIREAT h {far + 2} FIELDS 1 late;"
+        f"HPEXPIREAT h {far + 1} XX lt FIELDS 3 early late never"
+    )
+    succeeds(target, folder_with(tmp_path, commands(script)))
+    deadlines = target.must("HPEXPIRETIME", "h", "FIELDS", 3, "early", "late", "never")
+    assert deadlines == [far, far + 1, -1]
 
 
 def test_key_of_a_rejected_command_can_be_skipped(target, tmp_path):
