@@ -18,6 +18,7 @@ from quorate.kv.parts import length_of_few
 from quorate.protocol.stream_ids import format_id
 from quorate.rdb.values import ConsumerItem, EntryItem, GroupItem, HistoryItem, StreamItem
 from quorate.transfer.calls import expire_fields, on_stream, parse, simplified
+from quorate.transfer.rdb import DEDUPLICATION, NO_EVICTION
 from quorate.transfer.records import (
     HashRecord,
     KeyRecord,
@@ -44,6 +45,8 @@ MAX_BYTES = 32 * 1024 * 1024
 """The limits of a command or transaction, low enough that its batch still fits into one request."""
 
 WITHOUT_EFFECT = frozenset(b"PING PUBLISH REPLCONF SCRIPT SPUBLISH".split())
+ON_DROPPED_STATE = {b"BLESS": NO_EVICTION, b"XCFGSET": DEDUPLICATION, b"XIDMPRECORD": DEDUPLICATION}
+"""These commands change no value. An import drops what they set, as it does in a dump."""
 SCRIPTS = frozenset(b"EVAL EVALSHA FCALL".split())
 """Before Redis 7, a server can be configured to replicate a script instead of its writes."""
 ON_DATABASES = frozenset(b"FLUSHALL FLUSHDB SWAPDB".split())
@@ -232,12 +235,14 @@ def with_known_name(words: Words) -> Words:
     return [b"BITOP", *words[1:]] if words[0] == b"BITROAROP" else words
 
 
-def has_deduplication(words: Words) -> bool:
-    """Whether a command is `XADD` with `IDMP` or `IDMPAUTO`, which `translate` removes."""
+def dropped_state(words: Words) -> bytes | None:
+    """Returns the auxiliary field that names the state which a command sets and an import drops."""
+    if words[0] != b"XADD":
+        return ON_DROPPED_STATE.get(words[0])
     try:
-        return words[0] == b"XADD" and on_stream(words)[1]
+        return DEDUPLICATION if on_stream(words)[1] else None
     except RefusedError:
-        return False
+        return None
 
 
 def why_no_swap(one: int, other: int) -> str | None:

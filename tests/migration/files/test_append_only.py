@@ -434,6 +434,8 @@ def test_deduplication_state_is_dropped_with_a_warning(target, tmp_path):
         (rdb_bytes.file(rdb_bytes.item(code, stream), header=b"REDIS0013"), True),
         (rdb_bytes.file(rdb_bytes.item(code, unused), header=b"REDIS0013"), False),
         (commands("XADD s MINID 1-0 IDMP producer 7 1-1 a b"), True),
+        (commands("XADD s 1-1 a b; XIDMPRECORD s producer 7 1-1"), True),  # as after a rewrite
+        (commands("XADD s 1-1 a b; XCFGSET s IDMP-DURATION 500"), True),
         (commands("XADD s KEEPREF 1-1 IDMP b"), False),
     ]:
         (tmp_path / "data").write_bytes(data)

@@ -221,18 +221,16 @@ class _AofPass:
             )
         if name in _ON_SLOTS:
             raise ImportFailedError(f"Quorate cannot replay {name.decode()}; {REWRITE_REMOVES_IT}")
-        if translation.has_deduplication(arguments):
-            self.auxiliary[rdb.DEDUPLICATION] = b""
-        if name == b"BLESS":
-            self.auxiliary[rdb.NO_EVICTION] = b""
-        elif name == b"FUNCTION":
+        if dropped := translation.dropped_state(arguments):
+            self.auxiliary[dropped] = b""
+        if name == b"FUNCTION":
             self.libraries.execute(arguments)
         elif name == b"SWAPDB":
             self._writer.swap(*map(parse_count, parse(arguments)[0]))
         elif name in translation.ON_DATABASES:
             parse(arguments)
             self._writer.clear(None if name == b"FLUSHALL" else [database])
-        else:
+        elif name not in translation.ON_DROPPED_STATE:
             self._change_keys(database, translation.with_known_name(arguments))
 
     def _change_keys(self, database: int, arguments: Words) -> None:

@@ -25,7 +25,6 @@ from quorate.migration.source import Source
 from quorate.migration.target import check_fatal
 from quorate.protocol.doubles import parse_double
 from quorate.transfer import translation
-from quorate.transfer.rdb import DEDUPLICATION, NO_EVICTION
 from quorate.transfer.replication import ReplicatedChange
 from quorate.transfer.translation import Key, Words
 
@@ -107,8 +106,10 @@ class SourceMirror:
             self.are_libraries_stale = True
             return []
         arguments = translation.with_known_name(arguments)
-        if name == b"BLESS":
-            self._warn_once(NO_EVICTION)
+        if (dropped := translation.dropped_state(arguments)) and dropped not in self._warned_of:
+            self._warned_of.add(dropped)
+            self._context.warn_of_skipped([dropped])
+        if name in translation.ON_DROPPED_STATE:
             return []
         if self._deletes_hidden(database, arguments):
             self.hidden.discard((database, arguments[1]))
@@ -116,8 +117,6 @@ class SourceMirror:
         written, read = self._keys_of(source, database, arguments)
         for key in written:
             source.check_owned(key)
-        if translation.has_deduplication(arguments):
-            self._warn_once(DEDUPLICATION)
         commands = translation.translate(arguments)
         if commands == []:
             return []
@@ -134,10 +133,6 @@ class SourceMirror:
         return [
             _QueuedChange(self.deadlines.hold(database, each), written, read) for each in commands
         ]
-
-    def _warn_once(self, skipped: bytes) -> None:
-        self._context.warn_of_skipped({skipped} - self._warned_of)
-        self._warned_of.add(skipped)
 
     def is_write(self, database: int, arguments: Words, source_time_ms: int) -> bool:
         """Whether a command changes data, and is not the expiry of a key or of fields."""
