@@ -65,6 +65,8 @@ _REPEATED = frozenset(
     ZREMRANGEBYSCORE
     """.split()
 )
+_KEY_OF_INTERNAL = {b"RESTORE-ASKING": 1, b"BITCONVERT": 1, b"BITROAROP": 2}
+"""The position of the key that an internal command writes. `COMMAND GETKEYS` may not tell it."""
 ON_STREAMS = frozenset(b"XACK XADD XCLAIM XDEL XGROUP XSETID XTRIM".split())
 """Redis replicates all stream changes as these commands, with exact ids, lengths and times."""
 
@@ -230,11 +232,6 @@ def replayable(commands: list[Words]) -> list[Words] | None:
     return commands if first[0] in ON_STREAMS else None
 
 
-def with_known_name(words: Words) -> Words:
-    """Turns `BITROAROP` into `BITOP`, which differs only in how Redis stores the result."""
-    return [b"BITOP", *words[1:]] if words[0] == b"BITROAROP" else words
-
-
 def dropped_state(words: Words) -> bytes | None:
     """Returns the auxiliary field that names the state which a command sets and an import drops."""
     if words[0] != b"XADD":
@@ -269,8 +266,8 @@ def keys_of(database: int, arguments: Words) -> tuple[list[Key], list[Key]] | No
         (source, destination), options = parse(arguments)
         other = parse_count(b"%d" % int(options.get("DB", database)))
         return [(other, destination)], [(database, source)]
-    if name == b"RESTORE-ASKING":
-        return [(database, arguments[1])], []
+    if name in _KEY_OF_INTERNAL:
+        return [(database, arguments[_KEY_OF_INTERNAL[name]])], []
     if name not in DATA_COMMANDS:
         return None
     used = DATA_COMMANDS[name].used_keys(arguments)

@@ -487,11 +487,12 @@ def test_commands_between_the_keys_of_a_valkey_dump_are_replayed(target, tmp_pat
     assert "import it as a file" in error_of(run(target, "-", "--replace", stdin=data))
 
 
-def test_bitop_with_a_roaring_result_writes_its_destination(target, tmp_path):
+@pytest.mark.parametrize("command", ["BITROAROP OR b a", "BITCONVERT b"])
+def test_key_that_becomes_a_roaring_bitmap_is_skipped(target, tmp_path, command):
     """`BITROAROP` was skipped with the key `OR`, and its destination kept the old value."""
-    (tmp_path / "data").write_bytes(commands("SET a 1; SET b old; BITROAROP OR b a"))
-    assert succeeds(target, tmp_path / "data") == ""
-    assert target.must("GET", "b") == b"1"
+    (tmp_path / "data").write_bytes(commands(f"SET a 1; SET b old; {command}"))
+    assert "'b'" in succeeds(target, tmp_path / "data", "--skip-unsupported")
+    assert list(target.contents()) == [(0, b"a")]
 
 
 @pytest.mark.parametrize("name", ["LMOVEM", "ZMOVE"])

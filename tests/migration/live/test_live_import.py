@@ -70,6 +70,22 @@ def test_keys_and_fields_that_are_extended_survive_a_lag(source, target):
     assert "cmdstat_dump" not in source.must("INFO", "commandstats").decode()
 
 
+def test_commands_of_redis_8_12_warn_or_fetch_their_key(target):
+    """The tests cannot install that release, so an older one passes its commands on."""
+    unsent = "redis.set_repl(redis.REPL_NONE) redis.call('MSET', 'combined', 1, 'converted', 2)"
+    with (
+        running_source("--enable-debug-command", "yes") as source,
+        Import(source.url, target.servers) as running,
+    ):
+        running.await_caught_up()
+        source.must("SET", "k", "v")
+        source.must("EVAL", unsent, 0)
+        for command in ("BLESS SET k NO-EVICT", "BITROAROP OR combined k", "BITCONVERT converted"):
+            source.must("DEBUG", "REPLICATE", *command.split())
+        running.lines.wait_for("BLESS")
+        eventually(lambda: target.contents() == source.contents(), "the keys are fetched")
+
+
 def test_wait_counts_only_what_the_cluster_has(source, target):
     with Import(source.url, target.servers) as running:
         running.await_caught_up()

@@ -231,7 +231,7 @@ class _AofPass:
             parse(arguments)
             self._writer.clear(None if name == b"FLUSHALL" else [database])
         elif name not in translation.ON_DROPPED_STATE:
-            self._change_keys(database, translation.with_known_name(arguments))
+            self._change_keys(database, arguments)
 
     def _change_keys(self, database: int, arguments: Words) -> None:
         try:

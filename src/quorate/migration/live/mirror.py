@@ -105,7 +105,6 @@ class SourceMirror:
         if name == b"FUNCTION":
             self.are_libraries_stale = True
             return []
-        arguments = translation.with_known_name(arguments)
         if (dropped := translation.dropped_state(arguments)) and dropped not in self._warned_of:
             self._warned_of.add(dropped)
             self._context.warn_of_skipped([dropped])
