@@ -90,6 +90,21 @@ def test_unsupported_data_is_named():
         assert check(source.url, "--skip-unsupported").count("would be skipped") == 6
 
 
+@pytest.mark.parametrize(("version", "status"), [(b"8.12.2", 0), (b"8.14.0", 4)])
+def test_hash_templates_pass_and_only_a_later_release_is_a_gap(source, version, status):
+    def disguised(reply):  # keeps the length of the reply to `INFO`
+        reply = reply.replace(b"total_net_input_bytes:", b"hash_template_keys:100")
+        return re.sub(
+            rb"redis_version:.*\r\nredis_git_sha1:\w+",
+            lambda found: (b"redis_version:%b\r\nredis_git_sha1:" % version).ljust(len(found[0])),
+            reply,
+        )
+
+    with relay(source.port, on_reply=disguised) as port:
+        output = check(f"redis://127.0.0.1:{port}", status=status)
+    assert ("the snapshot format" in output) == bool(status)
+
+
 def test_missing_commands_are_problems_unless_they_are_administrative():
     with running_source(kind="valkey") as source:
         source.must("SAVE")

@@ -86,6 +86,17 @@ def test_commands_of_redis_8_12_warn_or_fetch_their_key(target):
         eventually(lambda: target.contents() == source.contents(), "the keys are fetched")
 
 
+def test_valkey_is_told_that_the_import_reads_its_newest_types(source, target):
+    """Valkey 9.2 sends no snapshot with a path hash to a replica that announces 9.0."""
+    announced = threading.Event()
+    with (
+        before_each(b"version\r\n$5\r\n9.2.0", source.port, announced.set) as port,
+        Import(f"redis://127.0.0.1:{port}", target.servers) as running,
+    ):
+        running.await_caught_up()
+    assert announced.is_set()
+
+
 def test_wait_counts_only_what_the_cluster_has(source, target):
     with Import(source.url, target.servers) as running:
         running.await_caught_up()
