@@ -1,8 +1,12 @@
 """A trial finds the arguments that a node rejects, and no error that depends on the data."""
 
+from itertools import product
+
 import pytest
 
-from quorate.transfer.calls import Trial
+from quorate.kv.errors import RefusedError
+from quorate.transfer import calls
+from quorate.transfer.calls import PARSED_BY_SYNTAX, Trial, simplified
 from quorate.wire.announcement import LEVELS
 
 
@@ -57,3 +61,16 @@ def test_wrong_arguments_are_rejected_although_the_key_is_missing(command):
 
 def test_command_of_a_later_level_is_rejected():
     assert "level 5" in str(rejection(Trial(4), "ZADD z 1 a"))
+
+
+@pytest.mark.parametrize("name", sorted(PARSED_BY_SYNTAX))
+def test_running_a_command_that_is_only_parsed_would_find_nothing_more(name, monkeypatch):
+    monkeypatch.setattr(calls, "PARSED_BY_SYNTAX", frozenset())
+    trial = Trial(LEVELS.highest)
+    for count in range(5):
+        for arguments in product([b"x", b"1", b"%d" % -(2**63)], repeat=count):
+            try:
+                (command,) = simplified([name, *arguments], 1)
+            except RefusedError:
+                continue
+            assert trial.rejection(0, command) is None, command

@@ -35,6 +35,10 @@ _DELEX = Syntax(DATA_COMMANDS[b"DELEX"].syntax.text)
 _IGNORED_OF_STREAMS = {b"KEEPREF": 1, b"IDMPAUTO": 2, b"IDMP": 3}
 """Redis 8's options for `XADD` and `XTRIM` that do not affect the entries, with their lengths."""
 _DEPEND_ON_DATA = ("ERR no such key", "BUSYGROUP")
+PARSED_BY_SYNTAX = frozenset(
+    b"DEL HDEL HMSET HSET INCR INCRBY LPUSH PEXPIREAT RPOPLPUSH RPUSH SADD SET SREM ZREM".split()
+)
+"""Frequent commands that `simplified` checks completely. Running one would take much longer."""
 
 
 def parse(words: Words) -> tuple[list[Any], Options]:
@@ -179,10 +183,12 @@ class Trial:
         context.level, context.max_reply_bytes = level, keyspace.max_reply_bytes
 
     def rejection(self, database: int, words: Words) -> RefusedError | None:
-        """Returns the error that a data command would get whatever its keys contain."""
+        """Returns the error that a `simplified` command would get whatever its keys contain."""
         context, keyspace, command = self._context, self._context.keyspace, DATA_COMMANDS[words[0]]
         if command.level > context.level:
             return RefusedError(f"it needs feature level {command.level}")
+        if words[0] in PARSED_BY_SYNTAX:
+            return None
         context.database, context.steps = keyspace.databases[database], 0
         keyspace.begin_recording()
         try:

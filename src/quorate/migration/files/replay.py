@@ -187,8 +187,6 @@ class AofReplay:
 def _rejected(trial: Trial, database: int, change: CommandEffect) -> CommandEffect | None:
     """Returns the change with its problem if a node would reject the arguments, or else None."""
     for arguments in change.commands:
-        if arguments[0] in {b"DEL", b"SET"}:  # frequent, and already parsed completely
-            continue
         if (error := trial.rejection(database, arguments)) is not None:
             return change._replace(commands=[], problem=why_not(arguments, error))
     return None
