@@ -44,7 +44,7 @@ from quorate.transfer.translation import Words
 
 MAX_UNKNOWN_COMMANDS = 1000
 """At most this many unknown commands are reported by name."""
-_NOT_A_COMMAND = f"Quorate does not have it. Unless it belongs to a module, {REWRITE_REMOVES_IT}"
+_NOT_A_COMMAND = f"Quorate does not have it. If Quorate has the key's type, {REWRITE_REMOVES_IT}"
 _WRITTEN_BY_UNKNOWN = {
     **dict.fromkeys([b"LMOVEM", b"ZMOVE", b"ZMOVEMEMBER"], slice(1, 3)),
     **dict.fromkeys([b"HIMPORT", b"PFDEBUG"], slice(2, 3)),
