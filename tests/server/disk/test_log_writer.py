@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from functools import partial
 
 import pytest
 from tests.support.configurations import configuration_of
@@ -12,6 +13,7 @@ from quorate.raft.entry import LARGE_DATA_BYTES, Entry, EntryKind
 from quorate.raft.ready import LogWrite
 from quorate.raft.snapshot import LogStart, SnapshotMetadata
 from quorate.server.disk.log_writer import (
+    FAST_SYNC_S,
     QUICK_WRITES,
     RETRY_PREPARATION_S,
     SLOW_SYNC_S,
@@ -136,12 +138,36 @@ async def test_a_quick_write_is_durable_at_once(new_store):
 
 async def test_a_slow_write_moves_the_next_to_a_thread(new_store, disk):
     with Writing(new_store()) as writing:
-        disk.before_sync = lambda: writing.clock.add(0.9 * SLOW_SYNC_S)
-        for _ in range(3):
-            assert await writing.write_durably()
         disk.before_sync = lambda: writing.clock.add(1.1 * SLOW_SYNC_S)
         assert await writing.write_durably(), "it was started on the loop"
         assert not await writing.write_durably()
+
+
+async def written_on_loop(writing, disk, durations_s):
+    """Makes writes that take these times. Returns for each whether it blocked the event loop."""
+    on_loop = []
+    for seconds in durations_s:
+        disk.before_sync = partial(writing.clock.add, seconds)
+        on_loop.append(await writing.write_durably())
+    return on_loop
+
+
+async def test_a_network_disk_rarely_blocks_the_loop(new_store, disk):
+    """With an fsync of a few milliseconds, every write blocked the loop, and so delayed reads."""
+    expected = [True] * 4 + ([False] * QUICK_WRITES + [True]) * 2
+    with Writing(new_store()) as writing:
+        assert await written_on_loop(writing, disk, [0.003] * len(expected)) == expected
+
+
+async def test_a_fast_disk_stays_on_the_loop_of_a_busy_host(new_store, disk):
+    with Writing(new_store()) as writing:
+        assert all(await written_on_loop(writing, disk, [0.0002, 0.004, 0.001, 0.004] * 5))
+
+
+async def test_waiting_for_the_gil_keeps_no_fast_disk_in_the_thread(new_store, disk):
+    with Writing(new_store()) as writing:
+        await written_on_loop(writing, disk, [2 * SLOW_SYNC_S, *[0.005] * QUICK_WRITES])
+        assert all(await written_on_loop(writing, disk, [FAST_SYNC_S / 2, 0.005] * 3))
 
 
 async def test_a_large_entry_goes_to_the_thread(new_store):

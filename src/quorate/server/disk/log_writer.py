@@ -1,10 +1,17 @@
 """Writes the Raft log: on the event loop while the disk is fast, otherwise in a thread.
 
 Handing a write to a thread and back costs two wakeups, which take longer than a fast fdatasync. But
-an fsync on the event loop blocks everything else. So after one slow write, writes move to a thread
-until the disk has been fast for a while. A large entry always goes to the thread. So does
-any write while large files are being deleted, since its fsync may wait for that. Entries that
-arrive during a write are batched into the next write (group commit).
+an fsync on the event loop blocks everything else, including reads. So writes move to a thread once
+they have blocked the loop for `SLOW_SYNC_S` without a fast write in between. That takes one stall,
+or about ten writes to a network disk. A busy host delays only some writes to a fast disk, so those
+writes stay on the loop.
+
+In the thread, a write's time includes waits for the GIL, and cannot show that the disk is fast. So
+after `QUICK_WRITES`, the next write is tried on the loop. Unless it is fast, writes move back.
+
+A large entry always goes to the thread. So does any write while large files are being deleted,
+since its fsync may wait for that. Entries that arrive during a write are batched into the next
+write (group commit).
 
 A second thread preallocates log segments, and removes segments that a snapshot covers. The next
 segment is prepared as soon as the current one is half full. A write creates a segment itself only
@@ -22,10 +29,12 @@ from quorate.server.disk.disk_thread import DiskThread
 from quorate.storage.errors import DiskFullError, StorageError
 from quorate.storage.store import Store
 
+FAST_SYNC_S: Final = 0.0007
+"""A write that takes at most this long is not worth handing to the thread."""
 SLOW_SYNC_S: Final = 0.010
-"""A write that takes longer than this moves subsequent writes to the thread."""
+"""How long the writes since the last fast write may block the event loop."""
 QUICK_WRITES: Final = 64
-"""After this many quick writes in a row in the thread, writes return to the event loop."""
+"""Writes return to the event loop after this many in a row, each within `SLOW_SYNC_S`."""
 RETRY_PREPARATION_S: Final = 5.0
 """The pause before a segment is prepared again after the disk was full."""
 
@@ -64,6 +73,7 @@ class LogWriter:
         self._cleaning = False
         self._retry: asyncio.TimerHandle | None = None
         self._quick_writes = QUICK_WRITES
+        self._blocked_since_fast_s = 0.0
 
     @property
     def raft_state_bytes(self) -> int:
@@ -86,7 +96,9 @@ class LogWriter:
             return False
         seconds = self._append_and_sync(write)
         self.blocked_s += seconds
-        self._note_write(seconds)
+        is_fast = seconds <= FAST_SYNC_S
+        self._blocked_since_fast_s = 0.0 if is_fast else self._blocked_since_fast_s + seconds
+        self._note_write(self._blocked_since_fast_s)
         return True
 
     def close(self) -> None:
