@@ -289,14 +289,12 @@ PROXY = {
 }
 
 RESENDS = {
-    proxy_plants.each_reply_restarts_the_timeout_of_go_redis: "by go-redis is stored",
     proxy_plants.subscriber_is_closed_before_its_writes_are_answered: "a push .* is stored",
 }
 
 TAKES = {
     proxy_plants.pop_of_a_client_that_left_is_dropped: "are lost behind the proxy|have not ended",
     proxy_plants.undelivered_move_is_not_undone: "were moved, but never received",
-    proxy_plants.undelivered_entries_are_forgotten: "are pending, but were never received",
     proxy_plants.recovery_skips_the_fence: "are lost behind the proxy|but never received",
 }
 

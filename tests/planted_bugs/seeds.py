@@ -7,11 +7,9 @@ stale just as soon. So never replace a seed. Remove the bug from this table and 
 
 SEEDS = {
     "proxy/write_sent_again_at_its_timeout": 2,
-    "proxy/each_reply_restarts_the_timeout_of_go_redis": 2,
     "proxy/subscriber_is_closed_before_its_writes_are_answered": 3,
     "proxy/pop_of_a_client_that_left_is_dropped": 6,
     "proxy/undelivered_move_is_not_undone": 2,
-    "proxy/undelivered_entries_are_forgotten": 2,
     "proxy/backpressure_stalls_a_client_that_resends": 4,
     "simulation/boot_not_counted": 14,
     "simulation/half_is_a_majority": 5,

@@ -39,7 +39,7 @@ from tests.planted_bugs.plants import (
     storage_plants,
 )
 from tests.planted_bugs.plants import scenario_plants as plants
-from tests.proxy import test_recovery
+from tests.proxy import test_libraries, test_recovery, test_undelivered
 from tests.raft import test_membership, test_offers, test_paper, test_persistence
 from tests.replica import test_replica, test_sessions
 from tests.simulated_clusters import test_snapshot_cycle
@@ -139,6 +139,23 @@ BUGS = [
         proxy_plants.living_proxy_is_recovered,
         "a delivered job was put back",
         partial(in_a_directory, test_recovery.test_take_of_a_living_proxy_is_not_recovered),
+    ),
+    (
+        proxy_plants.each_reply_restarts_the_timeout_of_go_redis,
+        r"== \(300, True\)",
+        partial(
+            test_libraries.test_go_redis_gets_all_replies_within_one_timeout,
+            "CLIENT SETINFO LIB-NAME go-redis(,go1.24.0)",
+        ),
+    ),
+    (
+        proxy_plants.undelivered_entries_are_forgotten,
+        "1-0",
+        partial(
+            test_undelivered.test_missed_entries_are_delivered_in_order_when_their_consumer_asks_again,
+            "",
+            2,
+        ),
     ),
     (plants.old_pre_votes_ignored, "there is a leader", lower_term),
     (plants.leader_waits_for_its_disk, "UNKNOWN", stalled),

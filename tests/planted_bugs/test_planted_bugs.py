@@ -59,7 +59,6 @@ LONG = {
     "preferred/attempts_not_counted",
     "redis/batch_sent_again_with_new_numbers",
     "proxy/write_sent_again_at_its_timeout",
-    "proxy/each_reply_restarts_the_timeout_of_go_redis",
     "proxy/invalidation_overtakes_its_value",
     "proxy/backpressure_stalls_a_client_that_resends",
     "proxy/subscriber_is_closed_before_its_writes_are_answered",

@@ -99,6 +99,7 @@ class Rig:
 class _CountedStream:
     def __init__(self, rig, stream):
         self._rig, self._stream = rig, stream
+        self.sent = 0
         self.is_dead = False
         """Whether the network drops the requests on this connection."""
 
@@ -107,6 +108,7 @@ class _CountedStream:
 
     def send_to_server(self, data):
         self._rig.sent += 1
+        self.sent += 1
         if (held := self._rig.held) is not None and not held.data:
             held.data, self._rig.unreachable = data, {*self._rig.cluster.addresses}
             self._stream.close()

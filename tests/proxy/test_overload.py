@@ -54,7 +54,7 @@ def test_rejections_are_explained_and_counted_and_are_no_outage(rig):
     replies = [client.take().decode() for client in clients]
     assert f"-NOTEXECUTED {OVERLOADED}\r\n" + 2 * f"-UNAVAILABLE {OVERLOADED}\r\n" in replies
     assert rig.metric("overload_rejections_total") == "".join(replies).count(OVERLOADED)
-    assert (problems, rig.dialed) == ([""], dialed)
+    assert (problems, rig.dialed) == ([""], dialed + 1), "only the bypass for reads connects"
 
 
 def test_write_that_may_be_executed_is_not_rejected_after_a_restart(rig):

@@ -13,6 +13,7 @@ its own:
 **Links.** Each request goes to the cluster over one of four kinds of link:
 
 * `links.shared`: for reads and writes, by all clients with the same login, database and protocol.
+  Reads may pass other clients' writes on a second shared link, the *bypass*.
 * `libraries.checks`: shared, for `AUTH`, `HELLO`, `SELECT` and `CLIENT`, which the proxy tracks.
 * `links.client_links`: the client's own, for blocking commands and changes that are not retried.
 * `links.pinned`: tied to one node, for subscriptions, `MONITOR` and tracked reads.

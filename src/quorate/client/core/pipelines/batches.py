@@ -138,6 +138,17 @@ class LinkBatches:
         """The `ClusterPin.generation` of the cluster that the link uses."""
         self.is_opening = False
 
+    @property
+    def is_empty(self) -> bool:
+        return not self._batches
+
+    @property
+    def has_loose_ends(self) -> bool:
+        """Whether a write that its caller has given up, or a put-back, may still be executed."""
+        return bool(self._calls.background) or any(
+            each.session.has_doubt or each.requests[0].is_put_back for each in self._batches
+        )
+
     # ------------------------------------------------------------------ sending
 
     def send(self, now: int) -> None:

@@ -66,6 +66,15 @@ class CommandLink(RoutedCore):
     def is_putting_back(self) -> bool:
         return bool(self._calls.background)
 
+    @property
+    def is_writing(self) -> bool:
+        return not self._batches.is_empty
+
+    @property
+    def may_be_overtaken(self) -> bool:
+        """Whether a read may use another link. It must follow a write that nobody waits for."""
+        return not (self._batches.has_loose_ends or self._connections.is_recovering)
+
     # ------------------------------------------------------------------ callers
 
     def call(self, request: LinkRequest, now: int, deadline: int | None = None) -> Ticket:
@@ -117,6 +126,17 @@ class CommandLink(RoutedCore):
         if request.has_pops and (request.generation or 0) > self._batches.generation:
             self._move_to_successor()  # another link made the pop while this link was idle
         self._batches.put_back(request, replies, now)
+
+    def move_to(self, server: str, now: int) -> None:
+        """Sends the unanswered and all later requests to this node."""
+        self._now = now
+        if self.current_server != server:
+            self._lost(self._connections.move_to(server, now))
+
+    def leave_silent_node(self, server: str, now: int) -> None:
+        self._now = now
+        if self.current_server == server:
+            self._connections.leave_silent_node(now)
 
     def release(self, now: int) -> None:
         """Disconnects once nothing is left to do. A later call connects again."""

@@ -60,7 +60,7 @@ class Checks:
         self.queries = RememberedQueries()
         self._host = host
         self._links = links
-        self._pool = LinkPool(links.new_link)
+        self._pool = LinkPool(links)
         self._replies: OrderedDict[_Key, RawReply] = OrderedDict()
         self._outage_until = 0
 

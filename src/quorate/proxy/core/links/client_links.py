@@ -6,7 +6,7 @@ is shared with other clients. Some, such as blocking commands and subscriptions,
 
 from quorate.client.core.engine.route import Profile
 from quorate.client.core.pipelines.link import CommandLink
-from quorate.client.core.pipelines.requests import IN_SESSION, LinkRequest
+from quorate.client.core.pipelines.requests import FREELY, IN_SESSION, LinkRequest
 from quorate.client.core.pipelines.sender import Sender
 from quorate.client.core.pipelines.waiting import BlockingCalls
 from quorate.proxy.core.links.pinned import Pin, PinOwner
@@ -87,6 +87,8 @@ class ClientLinks:
             return self.own_link()
         if self.pin is not None and self.pin.is_tracking and request.repeat is not IN_SESSION:
             return self.pin
+        if request.repeat is FREELY:
+            return self._shared.for_data.get_for_read(request.profile)
         return self._shared.for_data.get(request.profile)
 
     def own_link(self) -> DrivenLink:

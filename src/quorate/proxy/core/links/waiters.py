@@ -84,7 +84,7 @@ class Waiters:
         self._last_silent = links.route.cluster.last_silent  # as of the last check
         self._leaving: dict[ClientExecution, None] = {}  # their links are suspended
         self._separate_takes = 0
-        self._for_takes = LinkPool(links.new_link)  # so that no other write waits behind them
+        self._for_takes = LinkPool(links)  # so that no other write waits behind them
         self._timer: object = None  # identifies the current timer; older timers are ignored
 
     # ------------------------------------------------------------------ connecting
