@@ -35,6 +35,7 @@ LOADS = {
     "transactions of four, 50 connections": Load("MULTI", 50),
     "GET, 50 connections": Load("GET", 50),
     "GET, 50 connections over all nodes": Load("GET", 50, is_spread=True),
+    "GET, 4 connections beside 4 writers": Load("GET", 4, writers=4),
 }
 IDLE_CORES = 0.2
 """Systems that together take less for `IDLE_S` count as idle."""

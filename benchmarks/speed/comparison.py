@@ -3,16 +3,18 @@
     python -m benchmarks.speed.comparison [--only SYSTEM ...] [--kills 5]
     python -m benchmarks.speed.comparison --against COMMIT|DIRECTORY|interpreted
 
-Both forms take `[--rounds 10] [--seconds 0.5] [--load LOAD ...]`. The speed of a machine changes
-over time, so the systems take short turns under each load, in several rounds, and only figures of
-the same round are compared. A turn begins when all systems are idle. There are two groups of loads:
+Both forms take `[--rounds 10] [--seconds 0.5] [--load LOAD ...] [--fsync-delay-ms 0]`. The speed of
+a machine changes over time, so the systems take short turns under each load, in several rounds, and
+only figures of the same round are compared. A turn begins when all systems are idle. There are two
+groups of loads:
 
 `--load programs`: what programs send, beside Redis with two replicas and `WAITAOF 1 1 0` behind
 each write. Each load has new servers, and all its 10,000 keys are written before the first round.
 
 `--load basic`: small commands, beside three nodes of etcd, ZooKeeper and PySyncObj, and beside a
 single Redis as an upper bound. The systems are warmed up once and keep running. At the end their
-leaders are killed.
+leaders are killed. In the row with writers, only the reads count as operations, but the CPU time
+includes the writes.
 
 The results go to `build/comparison.md` and `build/comparison.json`.
 
@@ -35,6 +37,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.harness.comparison_tables import load_tables, outage_table, program_table
+from benchmarks.harness.slow_disk import add_disk_option, slow_down_disk
 from benchmarks.harness.systems.load import Load, LoadError, Sample, run_load
 from benchmarks.harness.systems.other_systems import Etcd, ReplicatedRedis, ZooKeeper
 from benchmarks.harness.systems.outage import measure_outage_s
@@ -173,21 +176,24 @@ def main() -> None:
         metavar="LOAD",
         help=f"measure only these loads, of {', '.join(map(repr, [*GROUPS, *ALL_LOADS]))}",
     )
+    add_disk_option(parser)
     arguments = parser.parse_args()
     rounds, seconds = arguments.rounds, arguments.seconds
     if rounds < 2:
         parser.error("an interval needs at least two --rounds")
     loads = list({name: None for word in arguments.load for name in GROUPS.get(word, [word])})
+    disk = slow_down_disk(arguments.fsync_delay_ms)
     if arguments.against is None:
-        compare_systems(arguments.only, loads, rounds, seconds, arguments.kills)
+        compare_systems(arguments.only, loads, rounds, seconds, arguments.kills, disk=disk)
     elif arguments.only:
         parser.error("--only chooses systems, and --against compares none")
     else:
+        print(disk)
         compare_versions(arguments.against, loads, rounds=rounds, seconds=seconds)
 
 
 def compare_systems(
-    only: Sequence[str], loads: Sequence[str], rounds: int, seconds: float, kills: int
+    only: Sequence[str], loads: Sequence[str], rounds: int, seconds: float, kills: int, *, disk: str
 ) -> None:
     versions = installed(only)
     programs = [name for name in loads if name in PROGRAM_LOADS and versions.keys() >= set(PAIR)]
@@ -198,11 +204,11 @@ def compare_systems(
         sys.exit("none of these loads is for the systems that are chosen and installed")
     named = {kind.name: version for kind, version in versions.items() if kind in used}
     parts = [
-        f"{hardware()}; {rounds} rounds with turns of {seconds:g} s.",
+        f"{hardware()}; {rounds} rounds with turns of {seconds:g} s. {disk}",
         "\n".join(f"- {name}: {version}" for name, version in named.items()),
     ]
     results = {name: measure_program_load(name, rounds, seconds) for name in programs}
-    content = {"hardware": hardware(), "versions": named, "samples": results}
+    content = {"hardware": hardware(), "disk": disk, "versions": named, "samples": results}
     if programs:
         parts.append(program_table(results))
         save(parts, content)

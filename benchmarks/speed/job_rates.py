@@ -1,7 +1,7 @@
 """Measures job queues in the recommended setup, beside Redis with Sentinel and PostgreSQL.
 
     python -m benchmarks.speed.job_rates [--rounds 6] [--seconds 1.5] [--against COMMIT|DIRECTORY]
-        [--beside Redis|PostgreSQL] [--zones] [--directory build/run/job-rates]
+        [--beside Redis|PostgreSQL] [--zones] [--fsync-delay-ms 0] [--directory build/run/job-rates]
         [celery celery-backlog ...]
 
 Each server and the application have their own network namespace, with a round trip of 1 ms between
@@ -94,6 +94,7 @@ from benchmarks.harness.jobs.rates.systems import (
     Redis,
     postgres_program,
 )
+from benchmarks.harness.slow_disk import add_disk_option, slow_down_disk
 from benchmarks.harness.systems.load import find_compiler
 from benchmarks.harness.systems.other_systems import redis_program
 from benchmarks.harness.systems.system import NotInstalledError, find_program
@@ -332,6 +333,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=6)
     parser.add_argument("--seconds", type=float, default=1.5, help="rough duration of a batch")
     parser.add_argument("--directory", type=Path, default=OUTPUT / "run/job-rates")
+    add_disk_option(parser)
     arguments = parser.parse_args()
     if unknown := set(arguments.rows) - set(ROWS):
         parser.error(f"no row is named {min(unknown)}; choose from {', '.join(ROWS)}")
@@ -351,6 +353,7 @@ def main() -> None:
             check_installed(LIBRARIES[name], systems)
     except NotInstalledError as error:
         sys.exit(f"a program is missing: {error}")
+    print(slow_down_disk(arguments.fsync_delay_ms), end="\n\n")
     results = {}
     try:
         for name, systems in backends.items():

@@ -6,7 +6,10 @@
 Clients use one cluster in alternating turns: directly at its leader, and through a proxy. With
 `--against`, the turns alternate between this version's proxy and nodes, and the other version's. A
 ratio is that of turns in the same round, with its 95% confidence interval. CPU times are for one
-operation. With `QUORATE_COMPILE=0`, both versions are interpreted.
+operation. With `QUORATE_COMPILE=0`, both versions are interpreted. Both forms take
+`--fsync-delay-ms`.
+
+In the row with writers, only the reads count as operations, but the CPU times include the writes.
 
 In the last two loads, one client opens a connection for each operation, as PHP does for each
 request. It waits for each reply before it sends the next command.
@@ -22,6 +25,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 import redis
+from benchmarks.harness.slow_disk import add_disk_option, slow_down_disk
 from benchmarks.harness.systems.load import Load, LoadError, Sample, percentiles_ms, run_load
 from benchmarks.harness.systems.program_loads import PROGRAM_LOADS, prepare
 from benchmarks.harness.systems.proxies import Proxy
@@ -45,6 +49,7 @@ class Visit(NamedTuple):
 LOADS = {
     "`GET`, 1 connection": Load("GET", 1),
     "`GET`, 50 connections": Load("GET", 50),
+    "`GET`, 4 connections beside 4 writers": Load("GET", 4, writers=4),
     "`INCR`, 50 connections": Load("INCR", 50),
     "`SET`, 50 connections, pipelines of 16": Load("SET", 50, pipeline=16),
     "`LPUSH` and `BRPOP`, 50 connections": PROGRAM_LOADS["list"],
@@ -172,9 +177,11 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=0.5, help="rough duration of a quick turn")
     parser.add_argument("--nodes", type=program_of, default=QUORATE, help="a commit or a checkout")
     parser.add_argument("--against", type=program_of, help="a commit or a checkout")
+    add_disk_option(parser)
     arguments = parser.parse_args()
     if arguments.rounds < 2:
         parser.error("an interval needs at least two --rounds")
+    print(slow_down_disk(arguments.fsync_delay_ms))
     with contextlib.ExitStack() as stack:
         cluster, proxy = stack.enter_context(started("proxy", arguments.nodes, QUORATE))
         clusters, header, cells = {cluster: cluster, proxy: cluster}, HEADER, cost_cells

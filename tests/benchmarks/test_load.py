@@ -53,6 +53,12 @@ def test_values_are_written_and_read(system, value_bytes):
 
 
 @pytest.mark.long
+def test_writers_are_not_counted(system):
+    sample = run_load(system, Load("GET", 2, keys=1, writers=2), operations=7)
+    assert sample.operations == sum(sample.latencies_us.values()) == 7
+
+
+@pytest.mark.long
 def test_read_of_missing_key_fails_the_load(system):
     with pytest.raises(LoadError, match=r"\$-1|lacks the value|error -101"):
         run_load(system, Load("GET", 1, keys=10**9), operations=10)

@@ -4,13 +4,14 @@ The load comes from the generator in `benchmarks/harness/load/`, which is compil
 """
 
 import bisect
+import contextlib
 import functools
 import itertools
 import json
 import os
 import subprocess
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -20,6 +21,7 @@ KEYS = 10_000
 VALUE_BYTES = 64
 WARM_UP_S = 0.05
 """Keeps the first requests of new connections out of the latencies."""
+_MAX_WRITING_S = 3600
 _PERCENTILES = (0.5, 0.99, 0.999)
 _SOURCES = Path(__file__).parents[1] / "load"
 BUILD = Path(__file__).parents[3] / "build"
@@ -47,6 +49,7 @@ class Load(NamedTuple):
         setup: the commands that have to run once before the first operation.
         watchers: for `watch`, how many connections receive each write.
         pause_s: the time before each write of `watch`, or for which a `lock` is held.
+        writers: how many more connections send `SET` meanwhile. Their operations are not counted.
     """
 
     operation: str
@@ -60,6 +63,7 @@ class Load(NamedTuple):
     setup: tuple[tuple[str, ...], ...] = ()
     watchers: int = 0
     pause_s: float = 0
+    writers: int = 0
 
 
 class Sample(NamedTuple):
@@ -122,20 +126,10 @@ def run_load(
     Raises:
         LoadError: a request has failed.
     """
-    servers = system.servers if load.is_spread else system.servers[:1]
-    command = generator_command(system.protocol, servers, load)
-    command.append(f"--warm-up={WARM_UP_S}" if operations is None else f"--operations={operations}")
+    limits = [f"--warm-up={WARM_UP_S}" if operations is None else f"--operations={operations}"]
     if seconds is not None:
-        command.append(f"--seconds={seconds}")
-    if system.needs_waitaof:
-        command.append("--waitaof")
-    environment = dict(os.environb)
-    if system.ca is not None:
-        command.append(f"--ca={system.ca}")
-    if system.access.password is not None:
-        environment[b"LOAD_PASSWORD"] = system.access.password
-    pipe = subprocess.PIPE
-    with subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True, env=environment) as process:
+        limits.append(f"--seconds={seconds}")
+    with _writing(system, load), _start_generator(system, load, limits) as process:
         try:
             # The servers' work for new connections and for the warm-up does not count.
             output = process.stdout.readline()
@@ -156,6 +150,37 @@ def run_load(
         server_cpu_s=cpu_s,
         client_cpu_s=result["cpu_s"],
     )
+
+
+def _start_generator(system: System, load: Load, limits: Sequence[str]) -> subprocess.Popen[str]:
+    servers = system.servers if load.is_spread else system.servers[:1]
+    command = [*generator_command(system.protocol, servers, load), *limits]
+    if system.needs_waitaof:
+        command.append("--waitaof")
+    environment = dict(os.environb)
+    if system.ca is not None:
+        command.append(f"--ca={system.ca}")
+    if system.access.password is not None:
+        environment[b"LOAD_PASSWORD"] = system.access.password
+    pipe = subprocess.PIPE
+    return subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True, env=environment)
+
+
+@contextlib.contextmanager
+def _writing(system: System, load: Load) -> Iterator[None]:
+    """Runs the load's writers, if it has any."""
+    if not load.writers:
+        yield
+        return
+    writes = load._replace(operation="SET", connections=load.writers)
+    with _start_generator(system, writes, [f"--seconds={_MAX_WRITING_S}"]) as process:
+        try:
+            process.stdout.readline()  # they have connected
+            yield
+            if process.poll() is not None:
+                raise LoadError(f"{system.name}, {writes}: {process.stderr.read().strip()}")
+        finally:
+            process.kill()
 
 
 def fill(system: System, *, keys: int = KEYS, value_bytes: int = VALUE_BYTES) -> None:

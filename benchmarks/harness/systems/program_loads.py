@@ -88,7 +88,7 @@ TITLES = {
 def filling(load: Load) -> Load:
     """Returns the load that creates all data of this one, in as many operations as it has keys."""
     operation = "FILL" if load.operation == "GET" else load.operation
-    return load._replace(operation=operation, is_in_order=True)
+    return load._replace(operation=operation, is_in_order=True, writers=0)
 
 
 def prepare(system: System, load: Load) -> None:
