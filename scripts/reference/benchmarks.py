@@ -20,6 +20,10 @@ Each file describes its options at the top. The results are in
 ([`figures.py`](figures.py)). `harness/` contains the shared code, which generates load, runs the
 systems that Quorate is compared with, and takes paired measurements.
 
+A local SSD can fsync in 0.2 ms, but a cloud disk takes 1 to 2 ms. To measure such a disk, give
+`comparison`, `job_rates` or `proxy` the option `--fsync-delay-ms 1`. It lengthens each fsync of all
+systems, and the benchmark prints the resulting fsync time.
+
 """
 
 
