@@ -88,6 +88,7 @@ def test_no_module_reads_the_wall_clock():
         ("cli/cluster/status.py", "from datetime"),
         # These only format and parse the dates of an archive.
         *{("archive/names.py", "from datetime"), ("cli/backups/point_in_time.py", "from datetime")},
+        ("node/findings/level.py", "from datetime"),  # only formats the day of the raise
         ("runtime/stores/s3.py", "from datetime"),
         ("celery/deliveries.py", "from datetime"),  # parses the `eta` of a task
         ("runtime/files/unpacking.py", "mktime"),  # converts the date of a file in a zip file

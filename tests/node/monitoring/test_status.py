@@ -127,6 +127,7 @@ def test_the_status_of_each_node(cluster):
                     "is_far_behind": False,
                     "latest_version": None,
                     "apply_lag_ms": 0 if server is leader and member != leader.id else None,
+                    "grace_period": None,
                 }
                 for member in (1, 2, 3)
             ],
