@@ -17,6 +17,7 @@ from quorate.server.disk.log_writer import (
     QUICK_WRITES,
     RETRY_PREPARATION_S,
     SLOW_SYNC_S,
+    SLOW_WRITES,
     LogWriter,
 )
 from quorate.storage.errors import DiskFailedError, DiskFullError, StorageError
@@ -138,6 +139,9 @@ async def test_a_quick_write_is_durable_at_once(new_store):
 
 async def test_a_slow_write_moves_the_next_to_a_thread(new_store, disk):
     with Writing(new_store()) as writing:
+        disk.before_sync = lambda: writing.clock.add(0.9 * SLOW_SYNC_S)
+        for _ in range(3):
+            assert await writing.write_durably()
         disk.before_sync = lambda: writing.clock.add(1.1 * SLOW_SYNC_S)
         assert await writing.write_durably(), "it was started on the loop"
         assert not await writing.write_durably()
@@ -154,14 +158,15 @@ async def written_on_loop(writing, disk, durations_s):
 
 async def test_a_network_disk_rarely_blocks_the_loop(new_store, disk):
     """With an fsync of a few milliseconds, every write blocked the loop, and so delayed reads."""
-    expected = [True] * 4 + ([False] * QUICK_WRITES + [True]) * 2
+    expected = [True] * SLOW_WRITES + ([False] * QUICK_WRITES + [True]) * 2
     with Writing(new_store()) as writing:
         assert await written_on_loop(writing, disk, [0.003] * len(expected)) == expected
 
 
 async def test_a_fast_disk_stays_on_the_loop_of_a_busy_host(new_store, disk):
+    """A saturated cluster on two cores used the thread, and so a quarter more CPU time."""
     with Writing(new_store()) as writing:
-        assert all(await written_on_loop(writing, disk, [0.0002, 0.004, 0.001, 0.004] * 5))
+        assert all(await written_on_loop(writing, disk, [0.0002, *[0.004] * 20] * 5))
 
 
 async def test_waiting_for_the_gil_keeps_no_fast_disk_in_the_thread(new_store, disk):

@@ -1,13 +1,12 @@
 """Writes the Raft log: on the event loop while the disk is fast, otherwise in a thread.
 
 Handing a write to a thread and back costs two wakeups, which take longer than a fast fdatasync. But
-an fsync on the event loop blocks everything else, including reads. So writes move to a thread once
-they have blocked the loop for `SLOW_SYNC_S` without a fast write in between. That takes one stall,
-or about ten writes to a network disk. A busy host delays only some writes to a fast disk, so those
-writes stay on the loop.
+an fsync on the event loop blocks everything else, including reads. So writes move to a thread after
+one stall, or after `SLOW_WRITES` in a row that were not fast, as on a network disk. A busy host
+delays many writes to a fast disk, but not that many in a row, so those writes stay on the loop.
 
 In the thread, a write's time includes waits for the GIL, and cannot show that the disk is fast. So
-after `QUICK_WRITES`, the next write is tried on the loop. Unless it is fast, writes move back.
+after `QUICK_WRITES`, the next write is tried on the loop. On a slow disk, writes move back.
 
 A large entry always goes to the thread. So does any write while large files are being deleted,
 since its fsync may wait for that. Entries that arrive during a write are batched into the next
@@ -31,8 +30,10 @@ from quorate.storage.store import Store
 
 FAST_SYNC_S: Final = 0.0007
 """A write that takes at most this long is not worth handing to the thread."""
+SLOW_WRITES: Final = 48
+"""After this many writes in a row that were not fast, the disk counts as slow."""
 SLOW_SYNC_S: Final = 0.010
-"""How long the writes since the last fast write may block the event loop."""
+"""A write that takes longer than this is a stall."""
 QUICK_WRITES: Final = 64
 """Writes return to the event loop after this many in a row, each within `SLOW_SYNC_S`."""
 RETRY_PREPARATION_S: Final = 5.0
@@ -73,7 +74,7 @@ class LogWriter:
         self._cleaning = False
         self._retry: asyncio.TimerHandle | None = None
         self._quick_writes = QUICK_WRITES
-        self._blocked_since_fast_s = 0.0
+        self._slow_writes = 0  # in a row, on the event loop
 
     @property
     def raft_state_bytes(self) -> int:
@@ -96,9 +97,10 @@ class LogWriter:
             return False
         seconds = self._append_and_sync(write)
         self.blocked_s += seconds
-        is_fast = seconds <= FAST_SYNC_S
-        self._blocked_since_fast_s = 0.0 if is_fast else self._blocked_since_fast_s + seconds
-        self._note_write(self._blocked_since_fast_s)
+        self._slow_writes = 0 if seconds <= FAST_SYNC_S else self._slow_writes + 1
+        self._note_write(seconds)
+        if self._slow_writes >= SLOW_WRITES:
+            self._quick_writes = 0
         return True
 
     def close(self) -> None:
